@@ -244,7 +244,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     })
     const frames: Uint8Array[] = [ready]
 
-    const signedPart = this.#ownerStore.newestSignedPart()
+    const signedPart = this.#ownerStore.newestHead()
     const publicKey = signedPart && readHead(signedPart)?.publicKey
     if (publicKey !== undefined) {
       frames.push(encodeMail({ kind: 'signedPrekey', publicKey }))

@@ -57,7 +57,7 @@ export class SqliteOwnerStore implements OwnerStore {
     this.#rules = undefined
   }
 
-  newestSignedPart(): Uint8Array | undefined {
+  newestHead(): Uint8Array | undefined {
     return this.#newestPublication()?.signedPart
   }
 

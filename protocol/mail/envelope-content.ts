@@ -8,10 +8,13 @@ import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { ACKNOWLEDGEMENT, messageNumberCodec, sequenceIdCodec } from './acknowledgement.ts'
 import { priorityCodec } from './frames.ts'
-import { ACCESS_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'
+import { ACCESS_KEY_BYTES, ACK_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'
 
-export const messageIdCodec = t.base64url(16)
-export const ackKeyCodec = t.base64url(32)
+const MESSAGE_ID_BYTES = 16
+const DEVICE_PROOF_BYTES = 32
+
+export const messageIdCodec = t.base64url(MESSAGE_ID_BYTES)
+export const ackKeyCodec = t.base64url(ACK_KEY_BYTES)
 
 /**
  * An optional value of less than 256 bytes. A bare `t.optional` must be the last field, because it
@@ -58,10 +61,10 @@ const CONTENT = t.record({
   /** The key to the sender's mailbox, with which the recipient can answer without proof of work. */
   accessKey: sizedOptional(t.bytes(ACCESS_KEY_BYTES)),
   /**
-   * Present if the two devices have several encrypted sessions, as when both began one at once. It
-   * lets the recipient verify that two of those sessions lead to the same sending device.
+   * Two devices have several encrypted sessions if, for example, both began one at once. This hash
+   * proves that the same device is at the other end of two sessions (crypto/device-proof.ts).
    */
-  deviceProof: sizedOptional(t.bytes(32)),
+  deviceProof: sizedOptional(t.bytes(DEVICE_PROOF_BYTES)),
   /** Missing if the envelope is an empty reply, which only gives the session new keys. */
   part: t.optional(PART),
 })
@@ -77,8 +80,8 @@ const LINK_FRAME = t.union({
    */
   acknowledgement: { ackKey: ackKeyCodec, acknowledgement: ACKNOWLEDGEMENT },
   /**
-   * Tells the receiver of a sequence that its acknowledgement has been stored, so that it does not
-   * have to mail it as well. `revision` is the serial number of that acknowledgement.
+   * Answers `acknowledgement`: the sender of the messages has stored the acknowledgement with this
+   * `revision`. The receiver then does not need to mail a copy of the acknowledgement.
    */
   ackConfirmed: { sequenceId: sequenceIdCodec, revision: t.u48 },
   /** A listener has handled a message that has bypassed the outbox, such as one to a single tab. */

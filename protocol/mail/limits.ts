@@ -172,3 +172,5 @@ export const MAIL_UNREADABLE_IDS_MAX = 64
 
 /** The size of an access key, which an owner gives to its contacts. */
 export const ACCESS_KEY_BYTES = 32
+/** The size of the key with which a device authenticates its acknowledgements. */
+export const ACK_KEY_BYTES = 32

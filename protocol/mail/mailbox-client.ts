@@ -16,10 +16,9 @@
 //    has room.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
-import * as t from '../core/base/codec.ts'
 import type { DropReason } from '../core/base/drops.ts'
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
-import { splitFrames } from '../core/wire/batch.ts'
+import { trySplitFrames } from '../core/wire/batch.ts'
 import { type ClientFrame, encode, tryDecode } from '../core/wire/client-frames.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
 import {
@@ -63,8 +62,8 @@ export interface MailboxListener {
   /** Called when the mailbox is running out of one-time prekeys. */
   onPrekeysLow(oneTimeLeft: number): void
   /** Called after `onReady`, with the signed prekey that the mailbox gives to senders. */
-  onSignedPrekey?(publicKey: Uint8Array): void
-  onDeviceReplaced?(frame: DeviceReplacedFrame): void
+  onSignedPrekey(publicKey: Uint8Array): void
+  onDeviceReplaced(frame: DeviceReplacedFrame): void
   onDrop(reason: DropReason): void
 }
 
@@ -86,6 +85,7 @@ export class MailboxClient {
   /** The size in bytes of each held envelope, by its id. */
   readonly #held = new Map<string, number>()
   #heldBytes = 0
+  readonly #unsentAcks = new Set<string>()
   /**
    * The ids of recently acknowledged envelopes, in case an acknowledgement is lost. An id that is
    * evicted from here also leaves `#unsentAcks`, which keeps that set bounded while we are offline.
@@ -93,7 +93,6 @@ export class MailboxClient {
   readonly #acked = new BoundedMap<string, true>(MAILBOX_ACKED_IDS_MAX, (_, key) =>
     this.#unsentAcks.delete(key),
   )
-  readonly #unsentAcks = new Set<string>()
   readonly #socket: MailboxSocket
   readonly #listener: MailboxListener
   readonly #window: Window
@@ -127,7 +126,7 @@ export class MailboxClient {
       return this.#listener.onDrop('too-large')
     }
 
-    const frames = t.unlessMalformed(() => splitFrames(bytes))
+    const frames = trySplitFrames(bytes)
     if (frames === undefined) {
       return this.#listener.onDrop('malformed')
     }
@@ -177,6 +176,8 @@ export class MailboxClient {
   flush(): void {
     this.#sendAcks()
 
+    // We drop envelopes at `MAILBOX_HELD_WINDOWS` windows, but reconnect only once we are down to
+    // one. That leaves room for the whole window that the mailbox sends on a new connection.
     const hasRoom =
       this.#held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
     if (this.#hasDroppedEnvelope && hasRoom && this.#socket.isAccepted) {
@@ -208,9 +209,9 @@ export class MailboxClient {
       case 'prekeysLeft':
         return this.#listener.onPrekeysLow(frame.left)
       case 'signedPrekey':
-        return this.#listener.onSignedPrekey?.(frame.publicKey)
+        return this.#listener.onSignedPrekey(frame.publicKey)
       case 'deviceReplaced':
-        return this.#listener.onDeviceReplaced?.(frame)
+        return this.#listener.onDeviceReplaced(frame)
       case 'pass':
         return this.#socket.storePass(frame.pass)
       default:

@@ -32,7 +32,7 @@ import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.t
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
 import { eraseOneTimePrekey, forgetOldPrekeys, type Prekeys } from './prekeys.ts'
-import { closeChain, computeTag, receivingKey, turnSecrets } from './ratchet.ts'
+import { closeChain, computeTag, receivingKey, deriveTurnKeys } from './ratchet.ts'
 import { addToReplayList, hasUsedReplayListShare, isInReplayList } from './replay-list.ts'
 import {
   clampCreationTime,
@@ -94,9 +94,10 @@ export async function openEnvelope(
     return dropped(DROP.malformed)
   }
 
-  const candidate = await findTurn(suite, me.sessionRecords, preamble)
-  if (candidate !== undefined) {
-    return openLaterMessage(suite, me, candidate, { envelope, salt: preamble.salt, nowMs })
+  const incoming = { envelope, salt: preamble.salt, nowMs }
+  const peerTurn = await findTurn(suite, me.sessionRecords, preamble)
+  if (peerTurn !== undefined) {
+    return openLaterMessage(suite, me, peerTurn, incoming)
   }
 
   // An envelope of the smallest size has no room for the KEM ciphertext of a first message.
@@ -110,7 +111,6 @@ export async function openEnvelope(
     return dropped(DROP.notForUs)
   }
 
-  const incoming = { envelope, salt: preamble.salt, nowMs }
   try {
     return await openFirstMessage(suite, me, unexpiredPrekeys, match, incoming)
   } finally {
@@ -123,12 +123,12 @@ export async function openEnvelope(
 // and then decrypt the body.
 
 /** A turn of the peer that an envelope may belong to. */
-interface Candidate {
+interface PeerTurn {
   readonly sessionRecord: SessionRecord
   readonly session: Session
   readonly headerKeys: HeaderKeys
-  /** Undefined if the envelope begins the peer's next turn. */
-  readonly chain: ReceivingChain | undefined
+  /** The turn's number, or `next` for the peer's next turn, of which we have no message yet. */
+  readonly turn: number | 'next'
 }
 
 /**
@@ -141,8 +141,8 @@ async function findTurn(
   { hash }: Suite,
   sessionRecords: readonly SessionRecord[],
   { salt, lookupTag }: Preamble,
-): Promise<Candidate | undefined> {
-  const candidates = sessionRecords.flatMap(listCandidates)
+): Promise<PeerTurn | undefined> {
+  const candidates = sessionRecords.flatMap(listPeerTurns)
 
   for (let start = 0; start < candidates.length; start += TAG_BATCH_SIZE) {
     const batch = candidates.slice(start, start + TAG_BATCH_SIZE)
@@ -160,18 +160,24 @@ async function findTurn(
 }
 
 /** Returns the turns that an envelope can belong to: the peer's next one, and its earlier ones. */
-function listCandidates(sessionRecord: SessionRecord): readonly Candidate[] {
-  return sessionRecord.sessions.flatMap((session) => {
-    const { phase, receivingChains } = session
-    // If we sent last, the peer's reply will begin a new turn, which has no chain yet.
-    const reply =
-      phase.kind === 'sending' ? [{ headerKeys: phase.replyKeys, chain: undefined }] : []
-    const received = receivingChains.flatMap((chain) =>
-      chain.headerKeys === undefined ? [] : [{ headerKeys: chain.headerKeys, chain }],
-    )
+function listPeerTurns(sessionRecord: SessionRecord): readonly PeerTurn[] {
+  const turns: PeerTurn[] = []
 
-    return [...reply, ...received].map((candidate) => ({ sessionRecord, session, ...candidate }))
-  })
+  for (const session of sessionRecord.sessions) {
+    // If we sent last, the peer's reply will begin a new turn.
+    if (session.phase.kind === 'sending') {
+      turns.push({ sessionRecord, session, headerKeys: session.phase.replyKeys, turn: 'next' })
+    }
+
+    // Turn 0 has no header keys, because its messages are first messages.
+    for (const { headerKeys, turn } of session.receivingChains) {
+      if (headerKeys !== undefined) {
+        turns.push({ sessionRecord, session, headerKeys, turn })
+      }
+    }
+  }
+
+  return turns
 }
 
 type Header = t.Infer<typeof HEADER>
@@ -179,16 +185,17 @@ type Header = t.Infer<typeof HEADER>
 async function openLaterMessage(
   suite: Suite,
   me: Recipient,
-  candidate: Candidate,
+  peerTurn: PeerTurn,
   incoming: IncomingEnvelope,
 ): Promise<OpenResult> {
   const { envelope, salt, nowMs } = incoming
+  const { sessionRecord, session, headerKeys, turn } = peerTurn
   const start = headerOffset(envelope.length)
   const end = bodyOffset('later', envelope.length)
 
   const headerKey = await deriveSaltedKey(
     suite,
-    candidate.headerKeys.encryptionKey,
+    headerKeys.encryptionKey,
     SEAL_HEADER,
     salt,
   )
@@ -199,16 +206,16 @@ async function openLaterMessage(
   }
 
   const { number } = header
-  if (candidate.chain !== undefined) {
-    return openWithChain(suite, me, { ...candidate, turn: candidate.chain.turn, number }, incoming)
+  if (turn !== 'next') {
+    return openWithChain(suite, me, { sessionRecord, session, turn, number }, incoming)
   }
 
-  const result = await nextTurn(suite, candidate, header, nowMs)
-  if (isDropReason(result)) {
-    return dropped(result)
+  const advanced = await beginPeerTurn(suite, peerTurn, header, nowMs)
+  if (isDropReason(advanced)) {
+    return dropped(advanced)
   }
 
-  const position = { ...candidate, session: result, turn: result.turn, number }
+  const position = { sessionRecord, session: advanced, turn: advanced.turn, number }
   return openWithChain(suite, me, position, incoming)
 }
 
@@ -216,9 +223,9 @@ async function openLaterMessage(
  * Advances the session to the peer's next turn. The caller only keeps the result if the message's
  * body can then be decrypted.
  */
-async function nextTurn(
+async function beginPeerTurn(
   suite: Suite,
-  { session, headerKeys }: Candidate,
+  { session, headerKeys }: PeerTurn,
   header: Header,
   nowMs: number,
 ): Promise<Session | DropReason> {
@@ -246,7 +253,7 @@ async function nextTurn(
   }
 
   const turn = session.turn + 1
-  const { rootKey, chainKey } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
+  const { rootKey, chainKey } = await deriveTurnKeys(suite.hash, session, turn, sharedSecret, header)
   const newChain: ReceivingChain = { turn, headerKeys, chainKey, nextNumber: 0, skipped: [] }
 
   return {

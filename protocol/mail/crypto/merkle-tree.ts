@@ -18,14 +18,14 @@ export function hashLeaf(hash: Hash, id: Uint8Array, publicKey: Uint8Array): Pro
   return hash.sha256(LEAF_PREFIX, id, publicKey)
 }
 
-export interface Tree {
+export interface MerkleTree {
   readonly root: Uint8Array
   /** Returns the sibling at each level, from the leaf up. */
   path(index: number): Uint8Array
 }
 
 /** Builds the tree over at most 64 leaves. */
-export async function buildTree(hash: Hash, leaves: readonly Uint8Array[]): Promise<Tree> {
+export async function buildTree(hash: Hash, leaves: readonly Uint8Array[]): Promise<MerkleTree> {
   let row = Array.from(
     { length: MAIL_ONE_TIME_PREKEYS_MAX },
     (_, index) => leaves[index] ?? EMPTY_HASH,

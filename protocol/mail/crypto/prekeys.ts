@@ -68,8 +68,8 @@ export const PREKEYS = t.prefixed(
   }),
 )
 export type Prekeys = t.Infer<typeof PREKEYS>
-export type SignedPrekey = Prekeys['signed'][number]
-type OneTimePrekey = Prekeys['oneTime'][number]
+export type SignedPrekey = t.Infer<typeof SIGNED_PREKEY>
+type OneTimePrekey = t.Infer<typeof ONE_TIME_PREKEY>
 
 export interface Published {
   /** The public part, to be sent to the edge. */

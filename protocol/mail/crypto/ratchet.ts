@@ -38,7 +38,7 @@ interface TurnKeys {
  * Derives the keys of turn 0 from the session's secret. `transcript` is a hash that ties them to
  * the introduction and to the recipient's keys.
  */
-export async function firstTurn(
+export async function deriveFirstTurnKeys(
   hash: Hash,
   secret: Uint8Array,
   transcript: Uint8Array,
@@ -86,7 +86,7 @@ export function recipientRatchet({ rootKey, chainKey }: TurnKeys, peerKey: Uint8
  * Derives a turn's keys from the previous root key and the secret that the turn's ciphertext
  * encapsulates. Both sides get the same result. `sharedSecret` is erased.
  */
-export async function turnSecrets(
+export async function deriveTurnKeys(
   hash: Hash,
   { id, rootKey }: Pick<Session, 'id' | 'rootKey'>,
   turn: number,
@@ -172,7 +172,7 @@ async function ensureOurTurn(suite: Suite, session: Session): Promise<SendingSes
   const turn = session.turn + 1
   const { ciphertext: turnCiphertext, sharedSecret } = encapsulated
   const header = { turnCiphertext, ratchetKey }
-  const { rootKey, chainKey } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
+  const { rootKey, chainKey } = await deriveTurnKeys(suite.hash, session, turn, sharedSecret, header)
 
   const sending: SendingPhase = {
     ...header,

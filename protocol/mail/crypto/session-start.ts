@@ -19,7 +19,7 @@ import { introductionPsk } from './first-message-keys.ts'
 import { SIGN_FIRST, TRANSCRIPT } from './labels.ts'
 import { ONE_TIME_ID_BYTES, SESSION_ID_BYTES, toHour, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
-import { firstTurn, recipientRatchet, senderRatchet } from './ratchet.ts'
+import { deriveFirstTurnKeys, recipientRatchet, senderRatchet } from './ratchet.ts'
 import { clampCreationTime, type PendingIntroduction, type Session } from './session.ts'
 
 /** This client's identity, and the mailbox to which replies should go. */
@@ -100,7 +100,7 @@ export async function initiateSession(
     untilMs: nowMs + MAIL_INTRODUCTION_REPEAT_MS,
   }
 
-  const firstKeys = await firstTurn(suite.hash, sessionSecret, transcript)
+  const firstKeys = await deriveFirstTurnKeys(suite.hash, sessionSecret, transcript)
   sessionSecret.fill(0)
 
   return {
@@ -171,7 +171,7 @@ export async function acceptSession(
   }
 
   // We copy the bytes that we keep, because a view would retain the whole decrypted buffer.
-  const firstKeys = await firstTurn(suite.hash, sessionSecret, transcript)
+  const firstKeys = await deriveFirstTurnKeys(suite.hash, sessionSecret, transcript)
   const session: Session = {
     id: sessionId.slice(),
     // The signature proves the sender's identity, but not which of its devices has sent this.

@@ -21,7 +21,7 @@ import {
 const VERSION = 1
 
 /** Codec for an optional value, which is preceded by a flag that says whether it is present. */
-function optional<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
+function flaggedOptional<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   return {
     write(value, to) {
       return value === undefined ? to.u8(0) : codec.write(value, to.u8(1))
@@ -61,9 +61,9 @@ const RECEIVING_CHAIN = t.record({
    * Undefined for turn 0, because we recognise that turn's messages by decrypting them with our
    * prekeys.
    */
-  headerKeys: optional(HEADER_KEYS),
+  headerKeys: flaggedOptional(HEADER_KEYS),
   /** The chain key for message number `nextNumber`. It is undefined once the turn has ended. */
-  chainKey: optional(SECRET_KEY),
+  chainKey: flaggedOptional(SECRET_KEY),
   nextNumber: t.u32,
   /** The keys of skipped messages, retained in case those messages arrive late. */
   skipped: shortList(t.record({ number: t.u32, messageKey: SECRET_KEY, untilMs: t.u48 })),
@@ -107,8 +107,8 @@ const PHASE = t.union({
     /** The number of messages that we sent in our previous turn. */
     previousTurnLength: t.u32,
     /** Undefined for turn 0, which has an introduction instead. */
-    headerKeys: optional(HEADER_KEYS),
-    introduction: optional(PENDING_INTRODUCTION),
+    headerKeys: flaggedOptional(HEADER_KEYS),
+    introduction: flaggedOptional(PENDING_INTRODUCTION),
     /**
      * A secret encapsulated to the peer's latest key. Every message of the turn includes it,
      * together with our new `ratchetKey`.
@@ -155,7 +155,7 @@ export const SESSION_RECORD = t.prefixed(
      */
     createdAtMs: t.u48,
     /** The id of the peer's mailbox, from its latest introduction. */
-    mailbox: optional(copiedBytes(MAILBOX_BYTES)),
+    mailbox: flaggedOptional(copiedBytes(MAILBOX_BYTES)),
     /**
      * If true, we send only in sessions whose device is verified, but still receive in all. It is
      * set once the peer has removed a device, or has failed to decrypt one of our messages.

@@ -34,7 +34,14 @@ const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' }
 const decodeBase64url = (text: string) => fromBase64url(text) ?? []
 const encodeJwtPart = (json: object) => toBase64url(utf8(JSON.stringify(json)))
 
-export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
+export interface VapidKey {
+  /** In base64url. Browsers need it to subscribe. */
+  readonly publicKey: string
+  /** Returns the `Authorization` header for a push service's origin. `contact` is our origin. */
+  authorization(service: string, contact: string, nowMs: number): Promise<string>
+}
+
+export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array): Promise<VapidKey> {
   const digest = await subtle.digest('SHA-256', Uint8Array.of(...KEY_LABEL, ...secret))
   const privateScalar = new Uint8Array(digest)
   const pkcs8 = Uint8Array.of(...decodeBase64url(PKCS8_START), ...privateScalar)
@@ -46,10 +53,6 @@ export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
 
   return {
     publicKey,
-    /**
-     * Returns the `Authorization` header for a push service's origin. `contact` is the edge's
-     * origin.
-     */
     async authorization(service: string, contact: string, nowMs: number): Promise<string> {
       const claims = {
         aud: service,

@@ -4,6 +4,8 @@
 // Each priority has a *lead*. Reading an envelope adds 1, 2, 4 or 8 to it, from the most urgent
 // priority to the least, and the priority with the lowest lead goes next. The leads are part of the
 // position, or a client that reads one envelope at a time would get only the most urgent ones.
+// For example, if only `critical` and `low` envelopes wait, eight `critical` ones are read for each
+// `low` one.
 //
 // Clients receive a position as a *cursor*, together with a random number that changes whenever the
 // mailbox restarts, its *incarnation*. A cursor with an old incarnation reads from the beginning.
@@ -13,12 +15,22 @@
 
 import * as t from '../../core/base/codec.ts'
 import { costOf, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
+import type { EnvelopeIndex } from './envelope-index.ts'
+import type { EnvelopeEntry } from './types.ts'
 
 /**
  * Upper bound for sequence numbers and incarnations. Even at one envelope per microsecond, a
  * mailbox would take nine years to reach it.
  */
 export const SEQ_LIMIT = 2 ** 48
+
+/**
+ * How many envelopes an urgent one can overtake. When a sender's messages arrive out of order, the
+ * owner has to keep the decryption key of each one that was overtaken. It keeps at most
+ * `MAIL_SKIPPED_KEYS_MAX` such keys, and could not decrypt the messages beyond that.
+ */
+const OVERTAKEN_MAX = MAIL_SKIPPED_KEYS_MAX / 2
 
 interface QueuePosition {
   /** The last sequence number that was read, or 0. */
@@ -27,61 +39,60 @@ interface QueuePosition {
 }
 
 export class ReadPosition {
-  readonly queues: Readonly<Record<Priority, QueuePosition>>
+  readonly #queues: Readonly<Record<Priority, QueuePosition>>
 
   /** Without an argument, the position is at the start of the mailbox. */
   constructor(queues = byPriority(() => ({ seq: 0, lead: 0 }))) {
-    this.queues = queues
+    this.#queues = queues
   }
 
-  /** Returns true if this envelope has been read. */
-  has({ priority, seq }: { readonly priority: Priority; readonly seq: number }): boolean {
-    return seq <= this.queues[priority].seq
+  /** Returns the values that the constructor takes, for encoding. */
+  toQueues(): Readonly<Record<Priority, Readonly<QueuePosition>>> {
+    return this.#queues
   }
 
-  /**
-   * Returns the next envelope to deliver, or undefined if all have been read. `findFirst` finds the
-   * first envelope of a priority after a sequence number. Of the priorities that have one, the
-   * lowest lead wins, and on a tie the most urgent.
-   */
-  next<T>(findFirst: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
-    let next: T | undefined
-    let lowestLead = Number.POSITIVE_INFINITY
-
-    for (const priority of PRIORITIES) {
-      const { seq, lead } = this.queues[priority]
-      if (lead >= lowestLead) {
-        continue
-      }
-
-      const found = findFirst(priority, seq)
-      if (found !== undefined) {
-        next = found
-        lowestLead = lead
-      }
-    }
-
-    return next
+  hasRead({ priority, seq }: EnvelopeEntry): boolean {
+    return seq <= this.#queues[priority].seq
   }
 
-  /** Advances past the envelope that `next` returned. */
-  markRead({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
+  /** Returns true if the position at any priority is beyond this sequence number. */
+  isPast(seq: number): boolean {
+    return Object.values(this.#queues).some((queue) => queue.seq > seq)
+  }
+
+  /** Returns the envelope to deliver next, or undefined if all have been read. */
+  findNext(index: EnvelopeIndex): EnvelopeEntry | undefined {
+    // Each priority offers its first unread envelope, unless that would overtake too many others.
+    const firstUnread = PRIORITIES.flatMap(
+      (priority) => index.first(priority, this.#queues[priority].seq) ?? [],
+    )
+    const oldestSeq = Math.min(...firstUnread.map(({ seq }) => seq))
+    const candidates = firstUnread.filter(({ seq }) => seq <= oldestSeq + OVERTAKEN_MAX)
+
+    // The lowest lead wins. On a tie the most urgent does, because it comes first.
+    const lead = ({ priority }: EnvelopeEntry) => this.#queues[priority].lead
+    const lowestLead = Math.min(...candidates.map(lead))
+    return candidates.find((entry) => lead(entry) === lowestLead)
+  }
+
+  /** Advances past the envelope that `findNext` returned. */
+  markRead({ priority, seq }: EnvelopeEntry): void {
     // Leads are relative, so we measure them from the priority that is being served. They never go
     // below 0, or a priority that was empty for a while would afterwards crowd out the others.
-    const servedLead = this.queues[priority].lead
-    for (const queue of Object.values(this.queues)) {
+    const servedLead = this.#queues[priority].lead
+    for (const queue of Object.values(this.#queues)) {
       queue.lead = Math.max(0, queue.lead - servedLead)
     }
 
-    this.queues[priority].lead += costOf(priority)
-    this.queues[priority].seq = seq
+    this.#queues[priority].lead += costOf(priority)
+    this.#queues[priority].seq = seq
   }
 
   /**
    * Moves a priority's position back to `toSeq`. Does nothing if the position is not past `toSeq`.
    */
   stepBack(priority: Priority, toSeq: number): void {
-    const queue = this.queues[priority]
+    const queue = this.#queues[priority]
     queue.seq = Math.min(queue.seq, toSeq)
   }
 }
@@ -102,7 +113,7 @@ function queuePositionCodec(priority: Priority) {
 export const POSITION_CODEC = t.mapped(
   t.record(byPriority(queuePositionCodec)),
   (queues) => new ReadPosition(queues),
-  ({ queues }) => queues,
+  (position) => position.toQueues(),
 )
 
 export const CURSOR_CODEC = t.record({ incarnation: t.u48, position: POSITION_CODEC })

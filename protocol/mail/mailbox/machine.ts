@@ -22,10 +22,8 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
 import { toMapKey } from '../../core/base/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { MIB, NEVER } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
-import { MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
 import type { MailRefusal } from '../put-request.ts'
 import type { MailboxConfig } from './config.ts'
 import { CURSOR_CODEC, ReadPosition, SEQ_LIMIT } from './cursor.ts'
@@ -33,7 +31,7 @@ import { EnvelopeIndex } from './envelope-index.ts'
 import { mailboxGauges } from './gauges.ts'
 import { MAILBOX_FULL_RETRY_MS, MAILBOX_PAGE_ENVELOPES_MAX } from './limits.ts'
 import { OwnerConnection } from './owner-connection.ts'
-import { allowedTtlMs, checkSizes, computeExpiry, RateLimits, refused } from './put-limits.ts'
+import { allowedTtlMs, checkSizes, computeExpiry, PutRateLimits, refused } from './put-limits.ts'
 import type {
   Amount,
   EnvelopeEntry,
@@ -42,19 +40,13 @@ import type {
   MailboxInput,
   Page,
   Put,
-  PutOutcome,
+  StoreOutcome,
   StoredEnvelope,
 } from './types.ts'
 
 /** How long to wait after a storage failure, since an immediate retry would probably fail too. */
 const MAILBOX_STORE_RETRY_MS = 5_000
 const MAILBOX_PAGE_BYTES_MAX = MIB
-/**
- * How many envelopes an urgent one can overtake. When a sender's messages arrive out of order, the
- * owner has to keep the decryption key of each one that was overtaken. It keeps at most
- * `MAIL_SKIPPED_KEYS_MAX` such keys, and could not decrypt the messages beyond that.
- */
-const OVERTAKEN_MAX = MAIL_SKIPPED_KEYS_MAX / 2
 /**
  * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If a
  * put is repeated after its id has been forgotten, the envelope is stored again, and the owner's
@@ -73,7 +65,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   readonly #store: EnvelopeStore
   readonly #incarnation: number
   readonly #config: MailboxConfig
-  readonly #rateLimits: RateLimits
+  readonly #rateLimits: PutRateLimits
   // An envelope is in `#index` while it can be delivered. Once it is acknowledged, it is deleted
   // from the store. If it expires instead, it waits in `#awaitingDeletion` for the next alarm.
   readonly #index = new EnvelopeIndex()
@@ -94,7 +86,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * deleted.
    */
   #retryAtMs: number | undefined
-  /** The effects collected so far. `receive` returns and clears them, including any of `page`. */
+  /** The effects collected so far. `page` can add some too. `receive` returns and clears them. */
   readonly #effects: MailboxEffect[] = []
   /** True if the current input may have moved the owner's read position, which is then saved. */
   #hasPositionMoved = false
@@ -113,7 +105,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#store = store
     this.#incarnation = incarnation
     this.#config = config
-    this.#rateLimits = new RateLimits(config.rates)
+    this.#rateLimits = new PutRateLimits(config.rates)
 
     for (const entry of store.load()) {
       this.#index.add(entry)
@@ -229,7 +221,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     const envelopes: StoredEnvelope[] = []
     let bytes = 0
 
-    let entry = this.#nextToDeliver(position)
+    let entry = position.findNext(this.#index)
     while (entry !== undefined && envelopes.length < envelopesMax) {
       // A page always has at least one envelope, however large.
       if (envelopes.length > 0 && bytes + entry.bytes > MAILBOX_PAGE_BYTES_MAX) {
@@ -246,7 +238,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         position.markRead(entry)
       }
 
-      entry = this.#nextToDeliver(position)
+      entry = position.findNext(this.#index)
     }
 
     // Count only now, because the store may have thrown halfway through the page.
@@ -278,7 +270,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /** Confirms a repeated put, if its envelope is stored or was recently deleted. */
-  #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
+  #outcomeIfKnown({ id }: Put): StoreOutcome | undefined {
     const key = toMapKey(id)
     const entry = this.#index.get(id) ?? this.#awaitingDeletion.get(key)
     const expiresAtMs = entry?.expiresAtMs ?? this.#retiredIds.get(key)
@@ -287,7 +279,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /** Stores a new envelope, if the quotas and the rate limits allow it. */
-  #insert(put: Put, nowMs: number): PutOutcome {
+  #insert(put: Put, nowMs: number): StoreOutcome {
     const { sender, source, priority, envelope } = put
     const entry: EnvelopeEntry = {
       seq: this.#lastSeq + 1,
@@ -336,8 +328,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     // We never issued a cursor beyond the last envelope, and following it would skip new ones.
-    const isPastEnd = Object.values(cursor.position.queues).some(({ seq }) => seq > this.#lastSeq)
-    return isPastEnd ? new ReadPosition() : cursor.position
+    return cursor.position.isPast(this.#lastSeq) ? new ReadPosition() : cursor.position
   }
 
   #encodeCursor(position: ReadPosition): Uint8Array {
@@ -350,7 +341,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     // Envelopes before the read position were delivered on an earlier connection.
     for (const entry of this.#index) {
-      if (owner.position.has(entry)) {
+      if (owner.position.hasRead(entry)) {
         this.#delivered.add(entry)
       }
     }
@@ -369,7 +360,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     while (!this.#isPaused) {
-      const entry = this.#nextToDeliver(owner.position)
+      const entry = owner.position.findNext(this.#index)
       if (entry === undefined || !owner.hasRoomFor(entry)) {
         return
       }
@@ -402,24 +393,6 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     const error = new Error('a stored envelope is missing')
     this.#effects.push({ kind: 'storeFailed', doing: 'read', error })
-  }
-
-  /** Returns the envelope to deliver next. An urgent one may overtake only so many others. */
-  #nextToDeliver(position: ReadPosition): EnvelopeEntry | undefined {
-    const firstUnread = (priority: Priority) =>
-      this.#index.first(priority, position.queues[priority].seq)
-    const oldestSeq = Math.min(
-      ...PRIORITIES.map((priority) => firstUnread(priority)?.seq ?? Infinity),
-    )
-
-    const findCandidate = (priority: Priority) => {
-      const entry = firstUnread(priority)
-      const isEligible = entry !== undefined && entry.seq <= oldestSeq + OVERTAKEN_MAX
-      return isEligible ? entry : undefined
-    }
-
-    // The position knows whose turn it is among the priorities that have a candidate.
-    return position.next(findCandidate)
   }
 
   #countDelivery(entry: EnvelopeEntry): void {

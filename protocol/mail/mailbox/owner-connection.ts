@@ -76,7 +76,7 @@ export class OwnerConnection {
 
   /** Frees the window's space for a deleted envelope, if it had been pushed. */
   forget(entry: EnvelopeEntry): void {
-    if (!this.#wasPushed(entry)) {
+    if (!this.position.hasRead(entry)) {
       return
     }
 
@@ -96,16 +96,12 @@ export class OwnerConnection {
     this.#countInFlight(stored)
   }
 
-  #wasPushed(entry: EnvelopeEntry): boolean {
-    return this.position.has(entry)
-  }
-
   #countInFlight(stored: Iterable<EnvelopeEntry>): void {
     this.#envelopesInFlight = 0
     this.#bytesInFlight = 0
 
     for (const entry of stored) {
-      if (!this.#wasPushed(entry)) {
+      if (!this.position.hasRead(entry)) {
         continue
       }
 

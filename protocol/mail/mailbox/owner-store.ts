@@ -17,7 +17,7 @@ export interface OwnerStore {
   /**
    * Returns the signed part of the newest publication, or undefined if nothing has been published.
    */
-  newestSignedPart(): Uint8Array | undefined
+  newestHead(): Uint8Array | undefined
   /**
    * Stores a publication and clears the recorded draws. Earlier publications are deleted, but the
    * most recent of them is retained if `keepsPrevious` is set.

@@ -30,7 +30,7 @@ export class PrekeyDispenser {
   }
 
   isNewest({ head }: SplitPublication): boolean {
-    const newest = this.#newestHead()
+    const newest = this.#store.newestHead()
     return newest !== undefined && equalBytes(newest, head)
   }
 
@@ -44,7 +44,7 @@ export class PrekeyDispenser {
     }
 
     const { head, oneTime } = publication
-    const previousHead = this.#newestHead()
+    const previousHead = this.#store.newestHead()
     const previousKey = previousHead && readHead(previousHead)?.publicKey
     const newKey = readHead(head)?.publicKey
 
@@ -58,7 +58,7 @@ export class PrekeyDispenser {
   /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
   draw(request: PrekeyDraw, nowMs: number): PrekeyDrawResult {
     const { source: senderAddress, challenge } = request
-    const head = this.#newestHead()
+    const head = this.#store.newestHead()
     const draws = this.#store.draws()
     const signedPrekeyOnly = { head }
 
@@ -88,9 +88,5 @@ export class PrekeyDispenser {
     }
 
     return drawn ?? signedPrekeyOnly
-  }
-
-  #newestHead(): Uint8Array | undefined {
-    return this.#store.newestSignedPart()
   }
 }

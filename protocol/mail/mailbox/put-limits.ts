@@ -60,8 +60,8 @@ export function computeExpiry(ttlMs: number, nowMs: number): number {
   return clampedTtlMs < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
 
-/** Each kind of sender has its own limit, and so does each source. */
-type BucketKey = SenderKind | NonNullable<Put['source']>
+/** Each kind of sender has its own limit, and so does each source, which is a number. */
+type BucketKey = SenderKind | number
 
 /** Two token buckets, for envelopes and for bytes. Each is stored as the time when it is full. */
 interface Buckets {
@@ -80,7 +80,7 @@ type CheckResult = { readonly ok: true; readonly charge: Charge } | Refused
  * Enforces the senders' rate limits. A put is only charged once its envelope has been stored, so
  * failed puts cost nothing.
  */
-export class RateLimits {
+export class PutRateLimits {
   readonly #rates: MailboxConfig['rates']
   readonly #buckets = new Map<BucketKey, Buckets>()
 

@@ -98,7 +98,7 @@ export interface Refused {
 }
 
 /** The result for a single envelope. */
-export type PutOutcome = (Stored & { readonly ok: true }) | Refused
+export type StoreOutcome = (Stored & { readonly ok: true }) | Refused
 
 /** Tells the sender of a batch that the envelope with this id is stored. */
 export interface Confirmation extends Stored {
@@ -136,7 +136,7 @@ export type MailboxInput =
 
 export type MailboxEffect =
   /** The result of a `put` input. */
-  | { readonly kind: 'outcome'; readonly outcome: PutOutcome }
+  | { readonly kind: 'outcome'; readonly outcome: StoreOutcome }
   /** How many envelopes an `ack` deleted. Not emitted if the store failed. */
   | { readonly kind: 'deleted'; readonly envelopes: number }
   /**

@@ -5,10 +5,10 @@
 // numbered, and a name that ends in `Through` is the number of the last one that it covers.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
+import { ACK_KEY_BYTES } from '../limits.ts'
 
 /** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
 const ACK_KEYS_MAX = 64
-const ACK_KEY_BYTES = 32
 
 export interface AckKey {
   /** Random bytes, in base64url. */

@@ -5,6 +5,7 @@
 //
 // A name that ends in `Through` is the number of the last message that it covers.
 
+import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { DeviceProgress } from './device-progress.ts'
 import type { PendingMessages } from './pending-messages.ts'
@@ -17,12 +18,12 @@ import {
   type SelectedMessage,
   selectMessages,
 } from './selection.ts'
-import type { Batch, OutboxEffect, OutboxMessage, SequenceRecord } from './types.ts'
+import type { Batch, OutboxEffect, OutboxMessage } from './types.ts'
 
 interface BatchSenderPorts {
   readonly sequenceId: string
   readonly to: PeerId
-  readonly priority: SequenceRecord['priority']
+  readonly priority: Priority
   /** Converts a monotonic time to a wall-clock time. */
   toDateMs(nowMs: number): number
   emit(effect: OutboxEffect): void

@@ -10,7 +10,7 @@ import { MAIL_RETRY_MAX_MS } from '../limits.ts'
 import type { Path } from '../path.ts'
 import { LinkProgress } from './link-progress.ts'
 import { MailboxProgress } from './mailbox-progress.ts'
-import type { DeviceCursor } from './types.ts'
+import type { DeviceProgressRecord } from './types.ts'
 
 export class DeviceProgress {
   readonly id: PeerId
@@ -22,15 +22,15 @@ export class DeviceProgress {
   /** The last gap that the device reported, and when we began to repeat the messages for it. */
   #lastGap: { readonly afterNumber: number; readonly atMs: number } | undefined
 
-  constructor(cursor: DeviceCursor, { maybeReceivedThrough = 0 } = {}) {
-    this.id = cursor.id
-    this.mailbox = new MailboxProgress(cursor)
-    this.#acknowledgedThrough = cursor.acknowledgedThrough
+  constructor(record: DeviceProgressRecord, { maybeReceivedThrough = 0 } = {}) {
+    this.id = record.id
+    this.mailbox = new MailboxProgress(record)
+    this.#acknowledgedThrough = record.acknowledgedThrough
     this.#maybeReceivedThrough = maybeReceivedThrough
   }
 
   /** Returns the part of the state that survives a restart. */
-  toCursor(): DeviceCursor {
+  toRecord(): DeviceProgressRecord {
     const { storedThrough, repeatDateMs } = this.mailbox
     return {
       id: this.id,

@@ -185,7 +185,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
       case 'networkChanged':
         this.#ackFetches.reset(this.#context.toDateMs(nowMs))
-        return updateEach(this.#allSequences, (sequence) => sequence.endBackoffs())
+        return updateEach(this.#allSequences, ({ devices }) => devices.endBackoffs())
 
       case 'wake':
         return this.#allSequences.filter((sequence) => sequence.wakeAtMs <= nowMs)

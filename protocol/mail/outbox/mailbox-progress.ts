@@ -8,7 +8,7 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import type { TakeResult } from '../../core/base/token-bucket.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
-import type { DeviceCursor, Failure, PutOutcome } from './types.ts'
+import type { DeviceProgressRecord, Failure, PutOutcome } from './types.ts'
 
 /** After this many failed puts in a row, we no longer expect the next one to succeed. */
 const FAILING_PUTS_MIN = 3
@@ -42,7 +42,7 @@ export class MailboxProgress {
   #retryAtMs = 0
   #refusal: Refusal | undefined
 
-  constructor({ storedThrough, repeatDateMs }: DeviceCursor) {
+  constructor({ storedThrough, repeatDateMs }: DeviceProgressRecord) {
     this.#storedThrough = storedThrough
     this.#repeatDateMs = repeatDateMs
     this.#needsPermit = storedThrough === 0

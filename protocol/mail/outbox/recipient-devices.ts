@@ -5,18 +5,23 @@
 // the last message that it covers.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
+import { lastNumber } from '../acknowledgement.ts'
 import { MAIL_DEVICES_MAX } from '../limits.ts'
 import { AckKeys } from './ack-keys.ts'
 import { DeviceListStatus } from './device-list.ts'
 import { DeviceProgress } from './device-progress.ts'
-import type { PendingMessages } from './pending-messages.ts'
 import { ResendLimits } from './resend-limits.ts'
-import type { DeviceInput, Listing, OutboxOptions, PutEnded, SequenceRecord } from './types.ts'
+import type { AckReceived, DeviceInput, Listing, OutboxOptions, PutEnded, SequenceRecord } from './types.ts'
 
 /** Anyone with the recipient's key can open links, so the unlisted devices need a bound too. */
 const TRACKED_DEVICES_MAX = 2 * MAIL_DEVICES_MAX
 
-type Messages = Pick<PendingMessages, 'newestNumber' | 'deliveredThrough' | 'hasContentToSend'>
+/** What the devices need to know about the messages (see pending-messages.ts). */
+interface Messages {
+  readonly newestNumber: number
+  readonly deliveredThrough: number
+  readonly hasContentToSend: boolean
+}
 
 export class RecipientDevices {
   readonly list: DeviceListStatus
@@ -37,8 +42,8 @@ export class RecipientDevices {
 
     // Whatever was in flight before the restart may have arrived.
     const maybeReceivedThrough = this.ackKeys.confirmableThrough
-    for (const cursor of record.devices) {
-      this.#devices.set(cursor.id, new DeviceProgress(cursor, { maybeReceivedThrough }))
+    for (const stored of record.devices) {
+      this.#devices.set(stored.id, new DeviceProgress(stored, { maybeReceivedThrough }))
     }
   }
 
@@ -46,8 +51,22 @@ export class RecipientDevices {
     return [...this.#devices.values()]
   }
 
-  get(id: PeerId): DeviceProgress | undefined {
-    return this.#devices.get(id)
+  /**
+   * The last message that all devices have acknowledged. A message that is newer than our list does
+   * not count, because a device that we don't know yet may need it.
+   */
+  get onAllDevicesThrough(): number {
+    const acknowledged = this.all.map((device) => device.acknowledgedThrough)
+    return Math.min(this.list.record.listedThrough, ...acknowledged)
+  }
+
+  isInAnyMailbox(messageNumber: number): boolean {
+    return this.all.some(({ mailbox }) => mailbox.storedThrough >= messageNumber)
+  }
+
+  /** True if all mailboxes have refused the message, and it can arrive in no other way. */
+  isUndeliverable(messageNumber: number): boolean {
+    return this.all.every((device) => device.isUndeliverable(messageNumber))
   }
 
   /**
@@ -87,6 +106,45 @@ export class RecipientDevices {
       newestNumber: this.#messages.newestNumber,
     }
     return this.list.onFetched(result, nowMs, this.#options.toDateMs(nowMs))
+  }
+
+  /** A new message needs a list of devices, and is a reason to retry a mailbox that has refused. */
+  onMessageAdded(): void {
+    this.list.onMessageAdded()
+
+    for (const { mailbox } of this.all) {
+      mailbox.retryIfRefused()
+    }
+  }
+
+  endBackoffs(): void {
+    this.list.endBackoff()
+
+    for (const { mailbox } of this.all) {
+      mailbox.endBackoff()
+    }
+  }
+
+  /**
+   * Each device acknowledges with a key of its own, which we have sent along with the messages.
+   * Returns the last message that this acknowledgement confirms, or undefined for an unknown key.
+   */
+  onAckReceived({ ackKey, ranges, hasGap, via }: AckReceived, nowMs: number): number | undefined {
+    const key = this.ackKeys.all.find(({ secret }) => secret === ackKey)
+    if (key === undefined) {
+      return undefined
+    }
+
+    // A key counts only for the messages that were sent with it.
+    const acknowledgedThrough = Math.min(lastNumber(ranges), key.confirmsThrough)
+    const device = this.#devices.get(key.device)
+    device?.onAcknowledged(acknowledgedThrough, via, nowMs)
+
+    if (hasGap) {
+      device?.onGapReported(nowMs)
+    }
+
+    return acknowledgedThrough
   }
 
   /** Handles the end of a request to store messages in a device's mailbox. */
@@ -164,9 +222,9 @@ export class RecipientDevices {
   #add(id: PeerId): DeviceProgress {
     const { listedThrough } = this.list.record
     const acknowledgedThrough = Math.min(listedThrough, this.#messages.deliveredThrough)
-    const cursor = { id, acknowledgedThrough, storedThrough: 0, repeatDateMs: undefined }
+    const record = { id, acknowledgedThrough, storedThrough: 0, repeatDateMs: undefined }
 
-    const device = new DeviceProgress(cursor)
+    const device = new DeviceProgress(record)
     this.#devices.set(id, device)
     return device
   }

@@ -92,6 +92,8 @@ function shouldReachDevice(message: OutboxMessage, request: SelectionRequest): b
 /**
  * Waiting for a message implies waiting for all earlier ones, so an earlier one stays in the list
  * only if it expires later. With equal lifetimes, the list therefore has a single entry.
+ *
+ * For example, if messages 1, 2 and 3 expire at 9:00, 7:00 and 8:00, the list becomes [1, 3].
  */
 function addPredecessor(predecessors: Predecessor[], added: Predecessor): void {
   const lastToKeep = predecessors.findLastIndex((other) => other.expiresAtMs > added.expiresAtMs)

@@ -12,9 +12,9 @@
 // A name that ends in `Through` is the number of the last message that it covers. Names that end in
 // `DateMs` are wall-clock times, whereas `nowMs` and `AtMs` are monotonic.
 
+import type { Priority } from '../../core/base/priority-queue.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { lastNumber } from '../acknowledgement.ts'
 import { MAIL_TTL_MAX_MS } from '../limits.ts'
 import { BatchSender, findUserId } from './batch-sender.ts'
 import { noMailbox, signedOut } from './failures.ts'
@@ -46,7 +46,7 @@ export interface SequenceContext extends OutboxOptions {
 export class OutboxSequence {
   readonly id: string
   readonly to: PeerId
-  readonly priority: SequenceRecord['priority']
+  readonly priority: Priority
   readonly messages: PendingMessages
   readonly devices: RecipientDevices
   readonly #context: SequenceContext
@@ -105,18 +105,14 @@ export class OutboxSequence {
     this.messages.add({ ...message, number, state: 'queued', hasPlaintext: true })
     this.#lastAddedDateMs = this.#context.toDateMs(nowMs)
 
-    this.devices.list.onMessageAdded()
-    for (const { mailbox } of this.devices.all) {
-      mailbox.retryIfRefused()
-    }
-
+    this.devices.onMessageAdded()
     this.#save()
   }
 
   /** Removes and returns the messages to a user that no device or mailbox has accepted. */
   takeUnsent(userId: string): OutboxMessage[] {
     const unsent = this.messages.queued.filter(
-      (message) => message.userId === userId && !this.#isInAnyMailbox(message),
+      (message) => message.userId === userId && !this.devices.isInAnyMailbox(message.number),
     )
 
     for (const message of unsent) {
@@ -132,7 +128,7 @@ export class OutboxSequence {
       mailbox.markRefused({ failure, refusedThrough: this.messages.newestNumber })
     }
 
-    this.#failQueuedIf((message) => this.#isUndeliverable(message), failure)
+    this.#failQueuedIf((message) => this.devices.isUndeliverable(message.number), failure)
   }
 
   /** Repeats what is in mailboxes but unacknowledged, so that the devices acknowledge it again. */
@@ -144,14 +140,6 @@ export class OutboxSequence {
     }
 
     this.#save()
-  }
-
-  endBackoffs(): void {
-    this.devices.list.endBackoff()
-
-    for (const { mailbox } of this.devices.all) {
-      mailbox.endBackoff()
-    }
   }
 
   // ---- step 1: facts ----------------------------------------------------------------------------
@@ -194,38 +182,20 @@ export class OutboxSequence {
     }
   }
 
-  /** Each device acknowledges with a key of its own, which we have sent along with the messages. */
-  #onAckReceived({ ackKey, ranges, hasGap, via }: AckReceived, nowMs: number): void {
-    const key = this.devices.ackKeys.all.find(({ secret }) => secret === ackKey)
-    if (key === undefined) {
-      return
+  #onAckReceived(ack: AckReceived, nowMs: number): void {
+    const acknowledgedThrough = this.devices.onAckReceived(ack, nowMs)
+    if (acknowledgedThrough !== undefined) {
+      this.messages.acknowledge(ack.ranges, acknowledgedThrough, ack.via)
     }
-
-    // A key counts only for the messages that were sent with it.
-    const acknowledgedThrough = Math.min(lastNumber(ranges), key.confirmsThrough)
-    const device = this.devices.get(key.device)
-    device?.onAcknowledged(acknowledgedThrough, via, nowMs)
-
-    if (hasGap) {
-      device?.onGapReported(nowMs)
-    }
-
-    this.messages.acknowledge(ranges, acknowledgedThrough, via)
   }
 
   // ---- step 2: outcomes -------------------------------------------------------------------------
 
   /** We have seen all acknowledgements that reached our mailbox before `acksCompleteDateMs`. */
   review(nowMs: number, acksCompleteDateMs: number): void {
-    // A message that is newer than our device list may be needed by a device that we don't know.
-    const onAllDevicesThrough = Math.min(
-      this.devices.list.record.listedThrough,
-      ...this.devices.all.map((device) => device.acknowledgedThrough),
-    )
-
     const progress = {
       dateMs: this.#context.toDateMs(nowMs),
-      onAllDevicesThrough,
+      onAllDevicesThrough: this.devices.onAllDevicesThrough,
       confirmableThrough: this.devices.ackKeys.confirmableThrough,
       acksCompleteDateMs,
     }
@@ -236,24 +206,16 @@ export class OutboxSequence {
   #reviewQueued(message: OutboxMessage): void {
     const { all: devices, list } = this.devices
     const isAwaited = devices.some((device) => device.isWorthWaitingFor(message.number))
-    if (this.#isInAnyMailbox(message) && !isAwaited) {
+    if (this.devices.isInAnyMailbox(message.number) && !isAwaited) {
       this.messages.markSent(message)
       return
     }
 
     // If the message is undeliverable, all mailboxes have refused it. We report the first reason.
     const refusal = devices[0]?.mailbox.refusal
-    if (refusal !== undefined && !list.isStale && this.#isUndeliverable(message)) {
+    if (refusal !== undefined && !list.isStale && this.devices.isUndeliverable(message.number)) {
       this.messages.fail(message, refusal.failure)
     }
-  }
-
-  #isInAnyMailbox({ number }: OutboxMessage): boolean {
-    return this.devices.all.some(({ mailbox }) => mailbox.storedThrough >= number)
-  }
-
-  #isUndeliverable({ number }: OutboxMessage): boolean {
-    return this.devices.all.every((device) => device.isUndeliverable(number))
   }
 
   #failQueuedIf(isAffected: (message: OutboxMessage) => boolean, failure: Failure): void {
@@ -326,7 +288,7 @@ export class OutboxSequence {
       lastNumber: this.messages.newestNumber,
       lastAddedDateMs: this.#lastAddedDateMs,
       keys: this.devices.ackKeys.all,
-      devices: this.devices.all.map((device) => device.toCursor()),
+      devices: this.devices.all.map((device) => device.toRecord()),
     }
 
     this.#context.emit({ kind: 'saveSequence', record })

@@ -71,7 +71,7 @@ export function hasBeenDelivered({ state }: OutboxMessage): boolean {
 }
 
 /** How far a sequence has got at one device. */
-export interface DeviceCursor {
+export interface DeviceProgressRecord {
   readonly id: PeerId
   /** The number of the last message that the device's mailbox has accepted. */
   readonly storedThrough: number
@@ -89,7 +89,7 @@ export interface SequenceRecord extends DeviceListRecord {
   readonly lastNumber: number
   readonly lastAddedDateMs: number
   readonly keys: readonly AckKey[]
-  readonly devices: readonly DeviceCursor[]
+  readonly devices: readonly DeviceProgressRecord[]
 }
 
 // ---- inputs -------------------------------------------------------------------------------------

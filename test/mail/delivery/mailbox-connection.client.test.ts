@@ -64,7 +64,8 @@ class Owner {
       onReady: (stored, prekeysLeft) => record(`ready ${stored} ${prekeysLeft}`),
       onEnvelopes: (envelopes) => this.envelopes.push(...envelopes),
       onPrekeysLow: (left) => record(`prekeysLeft ${left}`),
-
+      onSignedPrekey: () => {},
+      onDeviceReplaced: () => {},
       onDrop: (reason) => record(`drop ${reason}`),
     })
 

@@ -263,7 +263,7 @@ describe('an unused mailbox', () => {
         envelopes.envelope(storedEnvelopeOf(1)),
         owner.opened,
         owner.access(),
-        owner.newestSignedPart(),
+        owner.newestHead(),
         owner.drawOneTime(DRAW),
         owner.oneTimeLeft,
       ]

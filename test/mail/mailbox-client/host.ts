@@ -75,6 +75,8 @@ export class MailboxClientMachine {
         onReady: (stored, oneTimeLeft) => emit({ kind: 'ready', stored, oneTimeLeft }),
         onEnvelopes: (envelopes) => emit({ kind: 'envelopes', envelopes }),
         onPrekeysLow: (left) => emit({ kind: 'prekeysLeft', left }),
+        onSignedPrekey: () => {},
+        onDeviceReplaced: () => {},
         onDrop: (reason) => emit({ kind: 'drop', reason }),
       },
       window,

@@ -12,7 +12,7 @@ import type {
   MailboxEffect,
   MailboxInput,
   Put,
-  PutOutcome,
+  StoreOutcome,
   StoredEnvelope,
   Window,
 } from '../../../protocol/mail/mailbox/types.ts'
@@ -143,7 +143,7 @@ export class TestMailbox {
     return effects
   }
 
-  submit(put: Put): PutOutcome {
+  submit(put: Put): StoreOutcome {
     const results = this.dispatch({ kind: 'put', put }).filter(
       (effect) => effect.kind === 'outcome',
     )
@@ -151,10 +151,10 @@ export class TestMailbox {
       throw new Error(`a put had ${results.length} outcomes`)
     }
 
-    return results[0]?.outcome as PutOutcome
+    return results[0]?.outcome as StoreOutcome
   }
 
-  put(n: number, fields?: PutFields): PutOutcome {
+  put(n: number, fields?: PutFields): StoreOutcome {
     return this.submit(putOf(n, fields))
   }
 

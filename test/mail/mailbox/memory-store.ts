@@ -86,7 +86,7 @@ export class MemoryOwnerStore implements OwnerStore {
     this.#access = { keys: keys.map((key) => key.slice()), strangers }
   }
 
-  newestSignedPart(): Uint8Array | undefined {
+  newestHead(): Uint8Array | undefined {
     return this.#newest?.head
   }
 

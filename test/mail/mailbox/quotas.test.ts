@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { MAILBOX_SHARES, Usage } from '../../../protocol/mail/mailbox/quotas.ts'
-import type { PutOutcome } from '../../../protocol/mail/mailbox/types.ts'
+import type { StoreOutcome } from '../../../protocol/mail/mailbox/types.ts'
 import {
   DAY_MS,
   DEFAULT_MAILBOX_CONFIG,
@@ -16,7 +16,7 @@ import {
   TestMailbox,
 } from './mailbox.ts'
 
-const reasonOf = (outcome: PutOutcome) => (outcome.ok ? 'ok' : outcome.reason)
+const reasonOf = (outcome: StoreOutcome) => (outcome.ok ? 'ok' : outcome.reason)
 
 /** Sends envelopes until one is refused. Returns how many were stored. */
 function flood(box: TestMailbox, from: number, fields: PutFields): { kept: number; why: string } {

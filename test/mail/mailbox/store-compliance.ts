@@ -222,7 +222,7 @@ const OWNER_TESTS: Tests = {
     const { owner } = stores
     expect(owner.opened).toBe(false)
     expect(owner.access()).toEqual({ keys: [], strangers: true })
-    expect(owner.newestSignedPart()).toBeUndefined()
+    expect(owner.newestHead()).toBeUndefined()
     expect(owner.drawOneTime(DRAW)).toBeUndefined()
     expect(owner.oneTimeLeft).toBe(0)
     expect(owner.opened || stores.again().owner.opened).toBe(false)
@@ -259,7 +259,7 @@ const OWNER_TESTS: Tests = {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 6_000), prekeysOf(0, 3), true)
-    expect(owner.newestSignedPart()).toEqual(noise(1, 6_000))
+    expect(owner.newestHead()).toEqual(noise(1, 6_000))
 
     for (let left = 3; left > 0; left--) {
       const { owner } = stores.again() // a prekey must not be handed out again after a restart
@@ -272,7 +272,7 @@ const OWNER_TESTS: Tests = {
 
     expect(stores.again().owner.drawOneTime(DRAW)).toBeUndefined()
     expect(stores.again().owner.oneTimeLeft).toBe(0)
-    expect(stores.again().owner.newestSignedPart()).toEqual(noise(1, 6_000))
+    expect(stores.again().owner.newestHead()).toEqual(noise(1, 6_000))
   },
 
   'pairs leftover prekeys of the previous publication with the signed head of that publication': (
@@ -284,7 +284,7 @@ const OWNER_TESTS: Tests = {
     owner.drawOneTime(DRAW)
     owner.publish(noise(2, 700), prekeysOf(2, 2), true)
     expect(owner.oneTimeLeft).toBe(3)
-    expect(owner.newestSignedPart()).toEqual(noise(2, 700))
+    expect(owner.newestHead()).toEqual(noise(2, 700))
     expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(1, 600), oneTime: noise(1, 1_300) })
     expect(stores.again().owner.drawOneTime(DRAW)).toEqual({
       head: noise(2, 700),
