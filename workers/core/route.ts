@@ -34,8 +34,8 @@ export interface RouteDeclaration<Context> {
    */
   readonly authenticate?: (c: Context) => Promise<Response | undefined>
   /**
-   * The body is read and checked after the caller has been admitted. It becomes `c.get('bytes')`,
-   * and `getBody(c, schema)` returns it as parsed JSON.
+   * The body is read and checked after the caller has been admitted. It becomes
+   * `c.get('bodyBytes')`, and `getBody(c, schema)` returns it as parsed JSON.
    */
   readonly body?: Body
   /** The maximum size of the body. Defaults to `REQUEST_BYTES_MAX`. */

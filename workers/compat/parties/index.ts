@@ -12,11 +12,11 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { AdmittedClient } from '../../core/caller.ts'
 import { Misconfigured } from '../../core/errors.ts'
 import type { EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
+import { readBody } from '../../core/read-body.ts'
 import { isUpgrade, refuse } from '../../core/refusal.ts'
 import { type CompatObjects, translateFullResponse } from '../../core/routes/compat-socket.ts'
 import { UPGRADE_RESPONSE } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
-import { readBody } from '../../core/validation.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
 const USER_PARAMETER = 'waypostUser'
