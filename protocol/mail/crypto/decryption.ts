@@ -32,7 +32,7 @@ import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.t
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
 import { eraseOneTimePrekey, forgetOldPrekeys, type Prekeys } from './prekeys.ts'
-import { closeChain, computeTag, receivingKey, deriveTurnKeys } from './ratchet.ts'
+import { closeChain, computeTag, deriveTurnKeys, receivingKey } from './ratchet.ts'
 import { addToReplayList, hasUsedReplayListShare, isInReplayList } from './replay-list.ts'
 import {
   clampCreationTime,
@@ -193,12 +193,7 @@ async function openLaterMessage(
   const start = headerOffset(envelope.length)
   const end = bodyOffset('later', envelope.length)
 
-  const headerKey = await deriveSaltedKey(
-    suite,
-    headerKeys.encryptionKey,
-    SEAL_HEADER,
-    salt,
-  )
+  const headerKey = await deriveSaltedKey(suite, headerKeys.encryptionKey, SEAL_HEADER, salt)
   const bytes = await openPart(headerKey, envelope, start, end)
   const header = bytes && t.tryDecode(HEADER, bytes)
   if (header === undefined) {
@@ -253,7 +248,13 @@ async function beginPeerTurn(
   }
 
   const turn = session.turn + 1
-  const { rootKey, chainKey } = await deriveTurnKeys(suite.hash, session, turn, sharedSecret, header)
+  const { rootKey, chainKey } = await deriveTurnKeys(
+    suite.hash,
+    session,
+    turn,
+    sharedSecret,
+    header,
+  )
   const newChain: ReceivingChain = { turn, headerKeys, chainKey, nextNumber: 0, skipped: [] }
 
   return {

@@ -172,7 +172,13 @@ async function ensureOurTurn(suite: Suite, session: Session): Promise<SendingSes
   const turn = session.turn + 1
   const { ciphertext: turnCiphertext, sharedSecret } = encapsulated
   const header = { turnCiphertext, ratchetKey }
-  const { rootKey, chainKey } = await deriveTurnKeys(suite.hash, session, turn, sharedSecret, header)
+  const { rootKey, chainKey } = await deriveTurnKeys(
+    suite.hash,
+    session,
+    turn,
+    sharedSecret,
+    header,
+  )
 
   const sending: SendingPhase = {
     ...header,

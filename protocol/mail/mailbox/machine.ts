@@ -40,8 +40,8 @@ import type {
   MailboxInput,
   Page,
   Put,
-  StoreOutcome,
   StoredEnvelope,
+  StoreOutcome,
 } from './types.ts'
 
 /** How long to wait after a storage failure, since an immediate retry would probably fail too. */

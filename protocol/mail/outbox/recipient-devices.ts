@@ -11,7 +11,14 @@ import { AckKeys } from './ack-keys.ts'
 import { DeviceListStatus } from './device-list.ts'
 import { DeviceProgress } from './device-progress.ts'
 import { ResendLimits } from './resend-limits.ts'
-import type { AckReceived, DeviceInput, Listing, OutboxOptions, PutEnded, SequenceRecord } from './types.ts'
+import type {
+  AckReceived,
+  DeviceInput,
+  Listing,
+  OutboxOptions,
+  PutEnded,
+  SequenceRecord,
+} from './types.ts'
 
 /** Anyone with the recipient's key can open links, so the unlisted devices need a bound too. */
 const TRACKED_DEVICES_MAX = 2 * MAIL_DEVICES_MAX

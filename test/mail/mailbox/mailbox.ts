@@ -12,8 +12,8 @@ import type {
   MailboxEffect,
   MailboxInput,
   Put,
-  StoreOutcome,
   StoredEnvelope,
+  StoreOutcome,
   Window,
 } from '../../../protocol/mail/mailbox/types.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
