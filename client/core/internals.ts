@@ -37,7 +37,7 @@ export {
   type Changes,
   DEVICE_REMOVED_KEY,
   type Processes,
-  type Signal,
+  type ProcessSignal,
   type StorageEntry,
 } from './identity/storage.ts'
 export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'

@@ -2,7 +2,7 @@
 // content that is stored on this device (block-store.ts), it serves the blocks to other peers, and
 // renews our entries in the DHT until the content expires.
 
-import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../protocol/core/identity/keys.ts'
 import type { BlockName } from '../../protocol/dht/block-exchange/frames.ts'
 import { signProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -21,7 +21,7 @@ const IMMEDIATELY = 0
 
 interface ProviderParts {
   readonly host: FeatureHost
-  readonly identity: Identity
+  readonly identity: Signer
   readonly queries: DhtQueries
   readonly republisher: Republisher
   /** Opens the block store on first use. */

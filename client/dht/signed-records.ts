@@ -7,7 +7,7 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import {
   type ParsedSignedRecord,
@@ -56,7 +56,7 @@ interface FoundSignedRecord extends FoundRecord {
 
 export class SignedRecords {
   readonly #host: DhtHost
-  readonly #identity: Identity
+  readonly #identity: Signer
   readonly #queries: DhtQueries
   readonly #sequences: SequenceStore
   readonly #recent = new RecentRecords()
@@ -64,7 +64,7 @@ export class SignedRecords {
   /** Publications of the same key run one at a time. */
   readonly #queues = new Map<string, SerialQueue>()
 
-  constructor(host: DhtHost, identity: Identity, queries: DhtQueries, sequences: SequenceStore) {
+  constructor(host: DhtHost, identity: Signer, queries: DhtQueries, sequences: SequenceStore) {
     this.#host = host
     this.#identity = identity
     this.#queries = queries

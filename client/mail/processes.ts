@@ -14,7 +14,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Storage, storageBelow } from '../core/index.ts'
-import type { Processes, Signal } from '../core/internals.ts'
+import type { Processes, ProcessSignal } from '../core/internals.ts'
 import type { Changes } from './storage.ts'
 import type { TabMessage } from './tab-messages.ts'
 
@@ -64,7 +64,7 @@ export class ProcessChannel {
   readonly #tasks = new SerialQueue()
   readonly #senderId = crypto.randomUUID()
   readonly #stopWatching: () => void
-  readonly #signals = new Map<TabMessage['kind'], Signal>()
+  readonly #signals = new Map<TabMessage['kind'], ProcessSignal>()
   #membership: Membership | undefined
   /** The members that are in other processes. */
   readonly #remoteMembers = new Set<string>()

@@ -11,7 +11,7 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../protocol/core/identity/keys.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
@@ -41,7 +41,7 @@ import {
 
 export class MailState {
   readonly suite: Suite
-  readonly me: Identity
+  readonly me: Signer
   readonly storage: Storage
   readonly journal: Journal
   /** The id of this device. */
@@ -69,7 +69,7 @@ export class MailState {
 
   static async open(
     suite: Suite,
-    me: Identity,
+    me: Signer,
     storage: Storage,
     ownDevice: Uint8Array,
     dateMs = wallClockMs,

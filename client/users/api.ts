@@ -215,7 +215,7 @@ export function onDeviceReplaced(
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
   const { login } = getAccount(requirePersistentHost(waypost, 'removeDevice'))
   parsePeerId(deviceId) // Throws if the id is malformed.
-  await login?.requireRevocable('removing a device')
+  await login?.assertRevocable('removing a device')
 
   const users = getUsers(waypost)
   const wasListed = await users.removeDevice(deviceId)

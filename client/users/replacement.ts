@@ -76,7 +76,7 @@ export async function runReplacement(
   const serverAnswer = await account.login?.beginReplacement({ wantsSecret: usesServerSecret })
 
   // Without `options.secret` there is a login (see the check above), so the server has answered.
-  const secret = options.secret ?? (serverAnswer?.secret as IdentitySecret)
+  const secret = options.secret ?? (serverAnswer?.getSecret as IdentitySecret)
   const getSecret = () => orAborted(Promise.resolve(secret()), host.signal)
 
   // An attempt that was never finished may have moved some documents to the identity that it made.

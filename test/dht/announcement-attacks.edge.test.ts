@@ -2,7 +2,7 @@
 // alongside an honest peer.
 
 import { expect, it } from 'vitest'
-import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import { rootPrefix } from '../../protocol/dht/key-space.ts'
@@ -17,7 +17,7 @@ const APAC = { continent: 'AS', longitude: '100' }
 /** Stores the peer's announcement, which always claims the region `weur`. */
 async function announce(
   network: string,
-  peer: Identity,
+  peer: Signer,
   { as = peer, from = newAddress(), cf = WEUR } = {},
 ) {
   const headers = {
@@ -59,7 +59,7 @@ it("charges an announcement to the quota of the sender's IP address, whichever p
     const shards = peers.map(({ id }) =>
       peers.filter((other) => rootPrefix(other.id) === rootPrefix(id)),
     )
-    const [first, second] = shards.find(({ length }) => length > 1) as [Identity, Identity]
+    const [first, second] = shards.find(({ length }) => length > 1) as [Signer, Signer]
     const from = newAddress()
     expect(await announce('quota', first, { from })).toBe('stored')
     expect(await announce('quota', second, { from })).toBe('over-quota')

@@ -7,7 +7,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import { type NewRecord, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
@@ -21,7 +21,7 @@ const RAW = 0x55
 
 export const suite = (await platformSuite(crypto.subtle as unknown as Subtle)) as Suite
 
-export function newPeer(): Promise<Identity> {
+export function newPeer(): Promise<Signer> {
   return identityFromSeed(suite, crypto.getRandomValues(new Uint8Array(32)))
 }
 
@@ -36,7 +36,7 @@ export function cidText(digest: Uint8Array, code = 0x12): string {
 }
 
 interface FetchOptions extends RequestInit {
-  readonly as?: Identity
+  readonly as?: Signer
   readonly network?: string
 }
 
@@ -55,7 +55,7 @@ export async function fetchEdge(
   return fetchDescribed(url.href, { ...init, headers })
 }
 
-export async function putValue(as: Identity, bytes: Uint8Array, query = ''): Promise<Response> {
+export async function putValue(as: Signer, bytes: Uint8Array, query = ''): Promise<Response> {
   return fetchEdge(`/v1/dht/records/${await cidOf(bytes)}${query}`, {
     as,
     method: 'PUT',
@@ -64,7 +64,7 @@ export async function putValue(as: Identity, bytes: Uint8Array, query = ''): Pro
 }
 
 /** Stores a signed record. `as` may be a peer other than the record's owner. */
-export function putRecord(as: Identity, key: Uint8Array, bytes: Uint8Array): Promise<Response> {
+export function putRecord(as: Signer, key: Uint8Array, bytes: Uint8Array): Promise<Response> {
   const headers = { 'Content-Type': RECORD_TYPE }
   return fetchEdge(`/v1/dht/records/${peerIdText(key)}`, {
     as,
@@ -74,13 +74,13 @@ export function putRecord(as: Identity, key: Uint8Array, bytes: Uint8Array): Pro
   })
 }
 
-export function signName(peer: Identity, terms: Partial<NewRecord> = {}) {
+export function signName(peer: Signer, terms: Partial<NewRecord> = {}) {
   const now = { createdMs: Date.now(), ttlSeconds: 3_600, sequence: 1n, value: utf8('a value') }
   return signRecord(suite, peer, { kind: 'name', ...now, ...terms })
 }
 
 export function signAnnouncement(
-  peer: Identity,
+  peer: Signer,
   addresses: readonly string[] = [],
   capabilities: readonly string[] = [],
 ) {
@@ -89,7 +89,7 @@ export function signAnnouncement(
 }
 
 export async function postProviderList(
-  peer: Identity,
+  peer: Signer,
   keys: readonly Uint8Array[],
   region = 'weur',
 ): Promise<Response> {

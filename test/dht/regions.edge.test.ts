@@ -3,7 +3,7 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parseShardName, rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
@@ -45,7 +45,7 @@ const CONTINENTS = { weur: ['EU', 2], enam: ['NA', -75], apac: ['AS', 100] } as 
 interface Terms {
   readonly near?: keyof typeof CONTINENTS
   readonly through?: ShardNamespace
-  readonly as?: Identity
+  readonly as?: Signer
   readonly body?: Uint8Array
   readonly regions?: string
 }
@@ -74,7 +74,7 @@ async function fetchEdge(network: string, path: string, asking: Terms = {}): Pro
 const put = (
   network: string,
   name: { key: Key; bytes: Uint8Array },
-  as: Identity,
+  as: Signer,
   asking: Terms = {},
 ) => fetchEdge(network, `records/${peerIdText(name.key)}`, { ...asking, as, body: name.bytes })
 

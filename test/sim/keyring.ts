@@ -2,7 +2,7 @@
 // cryptography.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import type { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { EncryptedLink, type RelayRoute } from './encrypted-link.ts'
@@ -12,7 +12,7 @@ import { toySuite } from './toy-suite.ts'
 
 export interface ClientKeys {
   readonly suite: Suite
-  readonly identity: Identity
+  readonly identity: Signer
   /**
    * Delivers a relayed message as an unreliable room might: the message can be duplicated, delayed
    * or lost.
@@ -39,9 +39,9 @@ export class Keyring {
   readonly links: EncryptedLink[] = []
   readonly #world: World
   readonly #suite: Suite
-  readonly #identities: ReadonlyMap<string, Identity>
+  readonly #identities: ReadonlyMap<string, Signer>
 
-  private constructor(world: World, suite: Suite, identities: ReadonlyMap<string, Identity>) {
+  private constructor(world: World, suite: Suite, identities: ReadonlyMap<string, Signer>) {
     this.#world = world
     this.#suite = suite
     this.#identities = identities
@@ -49,7 +49,7 @@ export class Keyring {
 
   static async of(world: World, names: readonly string[]): Promise<Keyring> {
     const suite = toySuite(world.random('suite').bytes)
-    const identities = new Map<string, Identity>()
+    const identities = new Map<string, Signer>()
 
     for (const name of names) {
       const seed = world.random(`${name} identity`).bytes(32)

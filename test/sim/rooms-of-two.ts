@@ -4,7 +4,7 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import { EncryptedConnection } from './encrypted-connection.ts'
 import { EncryptedLink, type RelayRoute } from './encrypted-link.ts'
@@ -44,13 +44,13 @@ export interface SentMessage {
 
 export class Person {
   readonly name: string
-  readonly identity: Identity
+  readonly identity: Signer
   generation = 0
   session = new Uint8Array(16)
   link!: EncryptedLink
   epoch = 0
 
-  constructor(name: string, identity: Identity) {
+  constructor(name: string, identity: Signer) {
     this.name = name
     this.identity = identity
   }
@@ -75,7 +75,7 @@ export class RoomsOfTwo {
     world: World,
     network: Network,
     suite: Suite,
-    identities: readonly [Identity, Identity],
+    identities: readonly [Signer, Signer],
   ) {
     this.world = world
     this.network = network

@@ -30,7 +30,7 @@ export function watchClock(onJump: () => void): () => void {
     checkedAtMs = nowMs()
     checkedAtWallMs = wallClockMs()
     clockCheckTimer = setInterval(checkClock, CLOCK_CHECK_INTERVAL_MS)
-    tickListeners.add(checkClock) // A hidden page throttles the timer, but not these.
+    tickListeners.add(checkClock) // A hidden page throttles timers, but not the ticker.
 
     // In Node, watching must not keep the process alive.
     ;(clockCheckTimer as { unref?(): void }).unref?.()

@@ -46,7 +46,7 @@ export class SharedResource<Events extends HandleEvents> {
 
   constructor(
     title: string,
-    events: SharedResource<Events>['events'],
+    events: readonly (keyof Events & string)[],
     release: (error?: WaypostError) => unknown,
   ) {
     this.title = title
@@ -109,21 +109,21 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * emit the events that were waiting for a listener.
    */
   onListener = () => {}
-  readonly #shared: SharedResource<Events>
+  readonly #resource: SharedResource<Events>
   readonly #cleanups = new Set<() => void>()
   /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
-  #status: Pick<Handle, 'state' | 'error'>
+  #status: { readonly state: HandleState; readonly error: WaypostError | undefined }
   /** The object that the application holds, once `expose` has set it. It mirrors `#status`. */
   #exposed: object = {}
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
   #pendingCallsEnded: Promise<unknown> | undefined
 
-  constructor(shared: SharedResource<Events>) {
-    this.#shared = shared
-    this.#status = { state: shared.state, error: shared.error }
-    this.listeners = new Listeners('handle', shared.events)
-    shared.handles.add(this)
+  constructor(resource: SharedResource<Events>) {
+    this.#resource = resource
+    this.#status = { state: resource.state, error: resource.error }
+    this.listeners = new Listeners('handle', resource.events)
+    resource.handles.add(this)
   }
 
   /**
@@ -213,7 +213,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
   /** Refuses further calls, runs the cleanups, and gives pending calls a moment to finish. */
   #shutDown(error: WaypostError | undefined): void {
-    this.#closing.abort(this.#shared.closedError(error))
+    this.#closing.abort(this.#resource.closedError(error))
 
     for (const cleanup of this.#cleanups) {
       this.#cleanups.delete(cleanup)
@@ -230,15 +230,15 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
   /** Closes this handle, and releases the resource if no other handle is open. */
   async close(error?: WaypostError): Promise<void> {
-    const shared = this.#shared
-    const wasOpen = shared.handles.delete(this)
-    const wasLastHandle = wasOpen && shared.handles.size === 0
+    const resource = this.#resource
+    const wasOpen = resource.handles.delete(this)
+    const wasLastHandle = wasOpen && resource.handles.size === 0
     if (wasLastHandle) {
-      void shared.end(error)
+      void resource.end(error)
     }
 
     this.setState('closed', error)
-    await Promise.all([shared.whenReleased, this.#pendingCallsEnded, closeDelays.get(this.signal)])
+    await Promise.all([resource.whenReleased, this.#pendingCallsEnded, closeDelays.get(this.signal)])
   }
 }
 

@@ -1,5 +1,6 @@
 // Event listeners for the public API. A listener that throws affects neither the other listeners
-// nor the client.
+// nor the client. Its error goes to `report`, which the client uses for all errors that come from
+// the application's callbacks.
 
 import { refuseUnknown } from './options.ts'
 

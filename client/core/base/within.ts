@@ -72,9 +72,14 @@ export async function within<Result>(
   }
 }
 
+interface ProgressDeadlineOptions extends DeadlineOptions {
+  /** Returns the time of the latest progress, as a reading of `nowMs`. */
+  readonly progressAtMs?: (() => number) | undefined
+}
+
 /** Like `setDeadline`, but with `progressAtMs`, the timeout counts from the latest progress. */
 export function setProgressDeadline(
-  { timeoutMs, signal, progressAtMs }: DeadlineOptions & Pick<CallLimits, 'progressAtMs'>,
+  { timeoutMs, signal, progressAtMs }: ProgressDeadlineOptions,
   giveUp: (reason: 'timeout' | 'aborted') => void,
 ): () => void {
   const onDeadline = (reason: 'timeout' | 'aborted') => {

@@ -70,7 +70,7 @@ export class LoginSession implements Login {
   }
 
   /** Rejects unless the handler can end logins. `action` describes what depends on that. */
-  async requireRevocable(action: string): Promise<void> {
+  async assertRevocable(action: string): Promise<void> {
     const { loggedInAtMs } = this.grant ?? (await this.#grants.renew())
     if (loggedInAtMs === undefined) {
       const problem = `${action} would not hold, because this application's logins cannot be ended`
@@ -147,7 +147,7 @@ export class LoginSession implements Login {
 
   /** Ends all of the user's logins, and closes the client. */
   async signOutEverywhere(): Promise<void> {
-    await this.requireRevocable('signing out everywhere')
+    await this.assertRevocable('signing out everywhere')
 
     const answer = await this.#grants.callHandler({ action: 'sign-out-everywhere' })
 
@@ -163,10 +163,10 @@ export class LoginSession implements Login {
 
   /** Ends the user's other logins, and lets this one move the user to a new identity. */
   async beginReplacement({ wantsSecret }: { wantsSecret: boolean }): Promise<NextSecrets> {
-    await this.requireRevocable('replacing the identity')
+    await this.assertRevocable('replacing the identity')
 
     const grant = await this.request({ action: 'replace', wantsSecret })
-    return { secret: () => requireSecret(grant), abandoned: grant.abandonedSecrets ?? [] }
+    return { getSecret: () => requireSecret(grant), abandoned: grant.abandonedSecrets ?? [] }
   }
 }
 

@@ -19,7 +19,7 @@ import type { StorageCrypto } from '../../../protocol/core/identity/storage/pass
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
 import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
-import { watchEnd } from '../identity/announcements.ts'
+import { watchIdentityEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
@@ -130,7 +130,7 @@ async function unlock(
 
   const identityId = peerIdText(id)
   const { network = DEFAULT_NETWORK } = pending.options
-  const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
+  const { ended, stop } = watchIdentityEnd(browserDevice, database, name, identityId)
 
   return {
     identityId,

@@ -27,7 +27,7 @@ export function announceDeletion(device: Device, name: string): void {
  * Watches for the identity to be replaced, deleted or evicted. `ended` then resolves to the error
  * with which the clients with this id must close.
  */
-export function watchEnd(device: Device, database: Database, name: string, id: string) {
+export function watchIdentityEnd(device: Device, database: Database, name: string, id: string) {
   const channel = openIdentityChannel(device, name)
 
   // In Node, the channel must not keep the process alive.

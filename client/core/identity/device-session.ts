@@ -12,7 +12,8 @@ import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { type Identity, type Signer, withSession } from './identity.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
+import { type Identity, withSession } from './identity.ts'
 import type { Storage } from './storage.ts'
 
 /**

@@ -18,7 +18,7 @@ import {
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Database, Fence } from './database.ts'
-import type { Changes, EntryRange, LockOptions, Storage, StorageEntry } from './storage.ts'
+import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } from './storage.ts'
 
 /**
  * Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes
@@ -35,7 +35,7 @@ export async function encryptedStorage(
 
   /** Commits take effect in the order they are called, and each read sees the commits before it. */
   const commitQueue = new SerialQueue()
-  const read = async <Result>(work: () => Promise<Result>): Promise<Result> => {
+  const readAfterCommits = async <Result>(work: () => Promise<Result>): Promise<Result> => {
     closing.signal.throwIfAborted()
     await commitQueue.settled()
     return work().catch((problem) => {
@@ -57,43 +57,47 @@ export async function encryptedStorage(
     return isAccepted
   }
 
+  /** Sets a fence, and resolves to a function that commits changes under it. */
+  const setFence = async (name: string, onLost: () => void): Promise<Commit> => {
+    const fence = {
+      name: await encryption.hidePath(name),
+      token: toBase64url(cryptography.suite.random(16)),
+    }
+
+    closing.signal.throwIfAborted()
+    await commitQueue.run(() => database.setFence(fence))
+
+    return async (changes) => {
+      const isAccepted = await tryCommit(changes, fence)
+      if (!isAccepted) {
+        onLost()
+        const problem = `the commit was refused because another tab has taken over '${name}'`
+        throw new WaypostError('storage-failed', problem)
+      }
+    }
+  }
+
+  const close = async () => {
+    if (closing.signal.aborted) {
+      return
+    }
+
+    closing.abort(new WaypostError('closed', 'this identity was closed'))
+    await commitQueue.settled()
+    locks.releaseAll()
+    database.close()
+  }
+
   return {
     processes: database.processes,
-    get: (key) => read(() => readEntry(database, encryption, key)),
-    list: (folder, range) => read(() => readFolder(database, encryption, folder, range)),
+    get: (key) => readAfterCommits(() => readEntry(database, encryption, key)),
+    list: (folder, range) => readAfterCommits(() => readFolder(database, encryption, folder, range)),
     commit: async (changes) => {
       await tryCommit(changes)
     },
-    // Sets a fence, and returns a function that commits changes under it.
-    fence: async (name, onLost) => {
-      const fence = {
-        name: await encryption.hidePath(name),
-        token: toBase64url(cryptography.suite.random(16)),
-      }
-
-      closing.signal.throwIfAborted()
-      await commitQueue.run(() => database.setFence(fence))
-
-      return async (changes) => {
-        const isAccepted = await tryCommit(changes, fence)
-        if (!isAccepted) {
-          onLost()
-          const problem = `the commit was refused because another tab has taken over '${name}'`
-          throw new WaypostError('storage-failed', problem)
-        }
-      }
-    },
+    fence: setFence,
     lock: (name, options) => locks.acquire(name, options),
-    close: async () => {
-      if (closing.signal.aborted) {
-        return
-      }
-
-      closing.abort(new WaypostError('closed', 'this identity was closed'))
-      await commitQueue.settled()
-      locks.releaseAll()
-      database.close()
-    },
+    close,
   }
 }
 

@@ -14,9 +14,9 @@ import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import type { IdentitySecret } from '../api.ts'
 import { announceNewId, replacedError } from './announcements.ts'
 import type { Database, StoredIdentity } from './database.ts'
-import type { Signer } from './identity.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { rootFromSecret } from './identity-secret.ts'
-import { leftoverDeletions } from './key-storage.ts'
+import { changesToDeleteOtherKeys } from './key-storage.ts'
 import { loadIdentity } from './load-identity.ts'
 import type { OpenIdentity } from './open-identity.ts'
 import {
@@ -98,7 +98,7 @@ export function replaceIdentity<Result>(
 
     // Each key has its own folder in the storage. The handover has succeeded, so we will never go
     // back to an earlier key, and can delete the other folders.
-    const deletions = await leftoverDeletions(storage, newKey.id)
+    const deletions = await changesToDeleteOtherKeys(storage, newKey.id)
     await storeNewKey({ location, database, unlocked }, newKey, deletions)
     return result
   })

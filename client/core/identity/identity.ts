@@ -5,15 +5,9 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { deriveSessionId, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { deriveSessionId, identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
-
-/** A signing key, and its peer id as bytes. */
-export interface Signer {
-  readonly key: IdentityKey
-  readonly id: Uint8Array
-}
 
 /** A signing key, together with the session of one client. */
 export interface Identity {

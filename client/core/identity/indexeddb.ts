@@ -29,7 +29,7 @@ import {
   transact,
   waitForRequest,
 } from './indexeddb-requests.ts'
-import type { LockOptions } from './storage.ts'
+import type { Changes, LockOptions } from './storage.ts'
 import { acquireWebLock } from './web-lock.ts'
 
 const NAME_PREFIX = 'waypost identity '
@@ -86,7 +86,7 @@ class IndexedDb implements Database {
 
   constructor(name: string, connection: IDBDatabase) {
     this.#name = name
-    this.#instanceId = instanceIdOf(connection)
+    this.#instanceId = readInstanceId(connection)
     this.#adopt(connection)
   }
 
@@ -113,7 +113,7 @@ class IndexedDb implements Database {
   }
 
   /** Resolves to false, and changes nothing, if the fence has passed to another token. */
-  write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
+  write(changes: Changes, fence?: Fence): Promise<boolean> {
     const writing = this.#transactWithRetry('readwrite', (store) => {
       for (const [rowKey, bytes] of changes) {
         if (bytes === undefined) {
@@ -132,7 +132,7 @@ class IndexedDb implements Database {
   /** Replaces the row of the fence's previous token with that of this one. */
   async setFence(fence: Fence): Promise<void> {
     await this.#transactWithRetry('readwrite', (store) => {
-      store.delete(tokenRowsOf(fence))
+      store.delete(toTokenRowRange(fence))
       return store.put(toFenceRow(fence))
     })
   }
@@ -195,7 +195,7 @@ class IndexedDb implements Database {
     )
 
     // The database has been deleted, and another tab may have created a new one of the same name.
-    if (connection === undefined || instanceIdOf(connection) !== this.#instanceId) {
+    if (connection === undefined || readInstanceId(connection) !== this.#instanceId) {
       connection?.close()
       throwDeleted(this)
     }
@@ -238,7 +238,7 @@ function createStores(connection: IDBDatabase): void {
 }
 
 /** The names of the stores identify a database, because one of them is random. */
-function instanceIdOf(connection: IDBDatabase): string {
+function readInstanceId(connection: IDBDatabase): string {
   return Array.from(connection.objectStoreNames).join()
 }
 
@@ -272,7 +272,7 @@ function toFenceRow({ name, token }: Fence): object {
 }
 
 /** Covers the row of any token of this fence. Tokens are base64url, so '~' sorts after them all. */
-function tokenRowsOf({ name }: Fence): IDBKeyRange {
+function toTokenRowRange({ name }: Fence): IDBKeyRange {
   const prefix = `${FENCE_ROW}${name} `
   return IDBKeyRange.bound(prefix, `${prefix}~`)
 }

@@ -42,7 +42,7 @@ export async function storageAfterReplacement(storage: Storage, id: string): Pro
  * Returns the changes that delete the data of all other keys, once the user has deliberately
  * replaced their key. `newId` is then never the first key, so it has a folder of its own.
  */
-export async function leftoverDeletions(storage: Storage, newId: string): Promise<Changes> {
+export async function changesToDeleteOtherKeys(storage: Storage, newId: string): Promise<Changes> {
   const isStillNeeded = (path: string) => {
     // Shared data stays, except for the records of attempted replacements, which are now obsolete.
     const isSharedAndCurrent = SHARED_PATH.test(path) && !path.startsWith(ATTEMPTED_PREFIX)

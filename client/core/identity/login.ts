@@ -11,7 +11,7 @@ import type { IdentitySecret } from '../api.ts'
 /** What the login handler issues when a user replaces their identity with a new one. */
 export interface NextSecrets {
   /** Returns the new identity's secret, or throws if the server has no IDENTITY_SECRET. */
-  readonly secret: IdentitySecret
+  readonly getSecret: IdentitySecret
   /**
    * The secrets of earlier attempts to replace the identity that never finished. Such an attempt
    * may already have moved some of the user's documents to the identity that it created.
@@ -38,7 +38,7 @@ export interface Login {
    * Some actions, such as replacing the identity, are safe only if the handler can end logins.
    * This rejects if it cannot, and names `action` in the error.
    */
-  requireRevocable(action: string): Promise<void>
+  assertRevocable(action: string): Promise<void>
 
   /** Rejects if the handler is unreachable, or is unable to end this login. */
   assertCanSignOut(): Promise<void>

@@ -1,10 +1,12 @@
 // The parts of Node's modules that we use for SQLite. The client is compiled without Node's types.
 
 export interface Sqlite {
-  readonly DatabaseSync: new (path: string) => Connection
+  readonly DatabaseSync: SqliteConnectionClass
 }
 
-export interface Connection {
+export type SqliteConnectionClass = new (path: string) => SqliteConnection
+
+export interface SqliteConnection {
   exec(sql: string): void
   prepare(sql: string): Statement
   close(): void

@@ -19,9 +19,9 @@ import {
   wrapStorageErrors,
 } from './database.ts'
 import { decodeIdentity, encodeIdentity } from './identity-row.ts'
-import { type Connection, type Files, type Sqlite, sqliteErrorCode } from './node-modules.ts'
+import { type SqliteConnection, type Files, type SqliteConnectionClass, sqliteErrorCode } from './node-modules.ts'
 import { FileLocks, openFileSignal, watchCommits } from './sqlite-processes.ts'
-import type { LockOptions, Processes } from './storage.ts'
+import type { Changes, LockOptions, Processes } from './storage.ts'
 
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
@@ -53,13 +53,13 @@ export class SqliteDatabase implements Database {
   readonly #inode: number | undefined
   readonly #path: string
   readonly #subtle: Subtle
-  readonly #connection: Connection
+  readonly #connection: SqliteConnection
   readonly #locks: FileLocks
   readonly #isDamaged: boolean = false
   /** Set while the write-ahead log holds rows that we have yet to purge. */
   #purgeAlarm: Alarm | undefined
 
-  constructor(DatabaseSync: Sqlite['DatabaseSync'], files: Files, path: string, subtle: Subtle) {
+  constructor(DatabaseSync: SqliteConnectionClass, files: Files, path: string, subtle: Subtle) {
     this.#files = files
     this.#path = path
     this.#subtle = subtle
@@ -127,7 +127,7 @@ export class SqliteDatabase implements Database {
 
   /** Resolves to false if the changes were refused, because the fencing token is outdated. */
   async write(
-    changes: ReadonlyMap<string, Uint8Array | undefined>,
+    changes: Changes,
     fence?: Fence,
   ): Promise<boolean> {
     const isAccepted = await this.#commit(changes, fence)
@@ -151,7 +151,7 @@ export class SqliteDatabase implements Database {
   }
 
   /** Checks the fencing token and applies the changes, in one transaction. */
-  #commit(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
+  #commit(changes: Changes, fence?: Fence): Promise<boolean> {
     return wrapStorageErrors('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
@@ -179,7 +179,7 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  #applyChanges(changes: ReadonlyMap<string, Uint8Array | undefined>): void {
+  #applyChanges(changes: Changes): void {
     const put = this.#connection.prepare('INSERT OR REPLACE INTO rows VALUES (?, ?)')
     const remove = this.#connection.prepare('DELETE FROM rows WHERE rowKey = ?')
 

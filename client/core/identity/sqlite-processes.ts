@@ -10,8 +10,8 @@ import { toHex } from '../../../protocol/core/base/encoding.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type Row, wrapStorageErrors } from './database.ts'
 import { escapeName } from './file-names.ts'
-import { type Connection, type Files, type Sqlite, sqliteErrorCode } from './node-modules.ts'
-import type { LockOptions, Signal } from './storage.ts'
+import { type SqliteConnection, type Files, type SqliteConnectionClass, sqliteErrorCode } from './node-modules.ts'
+import type { LockOptions, ProcessSignal } from './storage.ts'
 
 /** How often a client checks for the commits and signals of others. The check reads no rows. */
 const WATCH_INTERVAL_MS = 100
@@ -24,10 +24,10 @@ const GENERATION_ROW = '~lock '
 
 /** The open database of an identity, next to which the files of its locks are kept. */
 interface LockedDatabase {
-  readonly DatabaseSync: Sqlite['DatabaseSync']
+  readonly DatabaseSync: SqliteConnectionClass
   readonly files: Files
   readonly path: string
-  readonly connection: Connection
+  readonly connection: SqliteConnection
   /** Throws if the database has been deleted. */
   assertExists(): void
 }
@@ -137,7 +137,7 @@ export class FileLocks {
  * Returns a function that releases the lock, or undefined if someone else holds it. A lock is an
  * exclusive transaction on a separate file, so it is also released when the process exits.
  */
-function tryFileLock(DatabaseSync: Sqlite['DatabaseSync'], path: string): (() => void) | undefined {
+function tryFileLock(DatabaseSync: SqliteConnectionClass, path: string): (() => void) | undefined {
   const connection = new DatabaseSync(path)
   try {
     connection.exec('BEGIN EXCLUSIVE')
@@ -159,7 +159,7 @@ export function openFileSignal(
   databasePath: string,
   name: string,
   onSignal: () => void,
-): Signal {
+): ProcessSignal {
   const path = `${databasePath}-signal-${escapeName(name)}`
   const readSentAtMs = () => readModifiedAtMs(files, path)
   let ownSentAtMs: number | undefined
@@ -194,7 +194,7 @@ function readModifiedAtMs(files: Files, path: string): number | undefined {
 }
 
 /** Calls `onChange` soon after another connection commits. Returns a function that stops that. */
-export function watchCommits(connection: Connection, onChange: () => void): () => void {
+export function watchCommits(connection: SqliteConnection, onChange: () => void): () => void {
   return watchVersion(() => readDataVersion(connection), onChange)
 }
 
@@ -217,7 +217,7 @@ function watchVersion(readVersion: () => number | undefined, onChange: () => voi
 }
 
 /** SQLite changes this number whenever another connection commits. */
-function readDataVersion(connection: Connection): number | undefined {
+function readDataVersion(connection: SqliteConnection): number | undefined {
   try {
     const [row] = connection.prepare('PRAGMA data_version').all()
     return (row as Record<string, number>).data_version

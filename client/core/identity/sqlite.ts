@@ -1,5 +1,5 @@
-// Stores identities in Node. The `Device` here is a directory, in which each identity has a SQLite
-// file (sqlite-database.ts) that only the user may read.
+// Stores identities in Node, in a directory where each identity has a SQLite file
+// (sqlite-database.ts) that only the user may read. This implements `Device` (database.ts).
 //
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
@@ -39,7 +39,7 @@ function directoryDevice(
   const listFiles = () => (files.existsSync(directory) ? files.readdirSync(directory) : [])
   return {
     where: `in ${directory}`,
-    // The key that encrypts an identity has to be exported, because it is written to the file.
+    // A browser stores a `CryptoKey` as it is, but a file can hold only the key's exported bytes.
     extractable: true,
     names: () =>
       wrapStorageErrors('SQLite', () =>
@@ -52,6 +52,8 @@ function directoryDevice(
         const path = `${directory}/${escapeName(name)}${FILE_SUFFIX}`
         files.mkdirSync(directory, { recursive: true, mode: 0o700 })
 
+        // We create the file ourselves, because SQLite would let other users read it.
+        //
         // Closing any descriptor of a file drops all of this process's locks on it, so we must not
         // touch a database that may be open: https://sqlite.org/howtocorrupt.html, section 2.2.
         if (!files.existsSync(path)) {

@@ -26,7 +26,7 @@ export interface Storage {
    * nothing: it calls `onLost`, and rejects with `storage-failed`. The check and the write must
    * happen in one transaction.
    */
-  fence(name: string, onLost: () => void): Promise<Storage['commit']>
+  fence(name: string, onLost: () => void): Promise<Commit>
   /**
    * Set only in Node, where processes that share an identity can coordinate only through its files.
    */
@@ -42,14 +42,14 @@ export interface Processes {
   /** Returns a function that releases the lock, or undefined if someone else holds it. */
   tryLock(name: string): (() => void) | undefined
   /** Calls `onSignal` soon after another client has sent the signal with this name. */
-  openSignal(name: string, onSignal: () => void): Signal
+  openSignal(name: string, onSignal: () => void): ProcessSignal
 }
 
 /**
  * A notification without content. Unlike a commit, it takes no lock, so a process that is suspended
  * while sending it holds up nobody. Signals in quick succession may arrive as one.
  */
-export interface Signal {
+export interface ProcessSignal {
   send(): void
   close(): void
 }
@@ -71,7 +71,11 @@ export interface LockOptions {
  * other segments are encrypted.
  */
 export type StorageEntry = readonly [key: string, value: Uint8Array]
+
+/** The new value of each key. An undefined value deletes the entry. */
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>
+
+export type Commit = (changes: Changes) => Promise<void>
 
 export interface EntryRange {
   /** Only entries after this key. */
@@ -94,7 +98,7 @@ export function storageBelow(
   const prefixFor = (key: string) => (except?.test(key) ? '' : folder)
 
   // Wraps a `commit` function, so that it receives each key with its prefix.
-  const scopeCommit = (commit: Storage['commit']) => (changes: Changes) =>
+  const scopeCommit = (commit: Commit) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [prefixFor(key) + key, value])))
 
   return {

@@ -22,7 +22,7 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
 import { encryptedStorage } from './encrypted-storage.ts'
-import type { Signer } from './identity.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import type { Storage } from './storage.ts'
 
 /** Where an identity is stored, and how to open it. */
@@ -151,7 +151,7 @@ const OPEN_PROBLEMS: Readonly<Record<OpenProblem, ProblemDescription>> = {
 export async function decryptSecrets(
   { device, cryptography, name, passphrase }: IdentityLocation,
   stored: StoredIdentity | 'damaged' | undefined,
-): Promise<Pick<UnlockedIdentity, 'secrets' | 'signer'>> {
+): Promise<{ readonly secrets: Secrets; readonly signer: Signer }> {
   const openError = (problem: OpenProblem, detail = '') => {
     const { reason, text } = OPEN_PROBLEMS[problem]
     return identityError(reason, `the identity '${name}' ${device.where} ${text}${detail}`)

@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
-import type { SignOutClient } from './open-identity.ts'
+import type { SignOutClient, SignOutHooks } from './open-identity.ts'
 import { BOOKKEEPING_MARK, type Storage, storageOfFeature } from './storage.ts'
 
 /**
@@ -37,16 +37,6 @@ export async function waitUntilSent(
   const hooks = client.features?.extensions
   const getStorage = (feature: string) => storageOfFeature(storage, feature, client.parts.network)
 
-  const describeMail = async () => {
-    if (hooks?.describeUnsentMail !== undefined) {
-      return hooks.describeUnsentMail(getStorage)
-    }
-
-    // This page has no mail feature, but another page of the site may have left messages behind.
-    const { length } = await getStorage('mail').list(OUTGOING_MAIL_FOLDER)
-    return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
-  }
-
   const deadlineMs = nowMs() + timeoutMs
 
   // `flush` sends stored work. We need not wait long for it, because the loop below watches the
@@ -57,28 +47,37 @@ export async function waitUntilSent(
     waitBestEffort(hooks?.flushReceipts?.(), timeoutMs),
   ])
 
-  let description: string
+  let unsent: string[]
   do {
     // The first pause lets the features store what the application did just before signing out.
     await sleep(UNSENT_POLL_MS)
 
-    const edits = await describeUnsentEdits(getStorage('documents'))
-    const mail = await describeMail()
-    const uploads = await describeQueuedUploads(getStorage('attachments'))
-    description = new Intl.ListFormat('en').format(
-      [...edits, mail, uploads].filter((part) => part !== undefined),
-    )
-    if (description === '') {
+    unsent = await describeUnsentWork(hooks, getStorage)
+    if (unsent.length === 0) {
       return
     }
   } while (nowMs() < deadlineMs && !client.isClosed)
 
+  const description = new Intl.ListFormat('en').format(unsent)
   throw new WaypostError('unsent-work', `this device has not yet sent ${description}`, {
     hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
   })
 }
 
-/** Reads the documents' storage directly, because this page may not have loaded their code. */
+/** Resolves to one phrase for each kind of unsent work, such as 'edits to 2 documents'. */
+async function describeUnsentWork(
+  hooks: SignOutHooks | undefined,
+  getStorage: (feature: string) => Storage,
+): Promise<string[]> {
+  const edits = await describeUnsentEdits(getStorage('documents'))
+  const mail = hooks?.describeUnsentMail
+    ? await hooks.describeUnsentMail(getStorage)
+    : await describeLeftoverMail(getStorage('mail'))
+  const uploads = await describeQueuedUploads(getStorage('attachments'))
+
+  return [...edits, mail, uploads].filter((phrase) => phrase !== undefined)
+}
+
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
   // Unsent edits are stored below `pending/<document id>/`. Those that a feature has marked as its
   // own bookkeeping are not worth waiting for.
@@ -96,6 +95,12 @@ async function describeUnsentEdits(documents: Storage): Promise<string[]> {
     ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
     ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
   ]
+}
+
+/** This page has no mail feature, but another page of the site may have left messages behind. */
+async function describeLeftoverMail(mail: Storage): Promise<string | undefined> {
+  const { length } = await mail.list(OUTGOING_MAIL_FOLDER)
+  return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
 }
 
 async function describeQueuedUploads(attachments: Storage): Promise<string | undefined> {

@@ -7,7 +7,7 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
 import { Responder } from '../../../protocol/core/session/handshake/responder.ts'
 import { eraseSession, type Session } from '../../../protocol/core/session/handshake/session.ts'
@@ -20,7 +20,7 @@ import { type Exchange, LiveSession } from './live-session.ts'
 
 export interface HandshakeOptions {
   readonly suite: Suite
-  readonly identity: Identity
+  readonly identity: Signer
   /** The 32 bytes of the peer's id. */
   readonly peer: Uint8Array
   /** Returns false if too many handshakes were answered recently. */

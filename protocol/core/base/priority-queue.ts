@@ -16,7 +16,7 @@ const DEFAULT_RATIO = 2
  * The default cost of serving one item of this priority (1, 2, 4 or 8), which is inversely
  * proportional to its share. The priority with the lowest total cost is served next.
  */
-export function costOf(priority: Priority): number {
+export function defaultPriorityCost(priority: Priority): number {
   return DEFAULT_RATIO ** PRIORITIES.indexOf(priority)
 }
 
@@ -85,7 +85,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#queues[priority].shift()
     this.#nextPriority = undefined
 
-    // Charge the priority for this item, like `costOf`, but with the ratio from the settings.
+    // Charge the priority for this item. Each step down in priority multiplies the cost by `ratio`.
     const ratio = this.#settings?.priorityRatio ?? DEFAULT_RATIO
     this.#lastServedCost = this.#totalCost[priority]
     this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)

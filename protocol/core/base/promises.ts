@@ -29,7 +29,7 @@ export function withDeadline<Value, Fallback = never>(
 /**
  * The part of `AbortSignal` that these helpers use. protocol/ is compiled without the DOM's types.
  */
-interface Signal {
+interface AbortSignalLike {
   readonly aborted: boolean
   readonly reason: unknown
   addEventListener(type: 'abort', listener: () => void): void
@@ -40,7 +40,7 @@ interface Signal {
  * Waits for the promise, but rejects with the signal's reason if the signal is aborted first. The
  * work itself is not cancelled.
  */
-export function orAborted<Value>(promise: PromiseLike<Value>, signal: Signal): Promise<Value> {
+export function orAborted<Value>(promise: PromiseLike<Value>, signal: AbortSignalLike): Promise<Value> {
   const aborted = Promise.withResolvers<never>()
   const abort = () => aborted.reject(signal.reason)
 
@@ -55,7 +55,7 @@ export function orAborted<Value>(promise: PromiseLike<Value>, signal: Signal): P
 }
 
 /** Resolves after a delay. If a signal is given and is aborted first, rejects with its reason. */
-export function sleep(ms: number, signal?: Signal): Promise<void> {
+export function sleep(ms: number, signal?: AbortSignalLike): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   const timer = setTimeout(resolve, ms)
   if (signal === undefined) {

@@ -71,7 +71,8 @@ export async function sessionIdOfKey(
   return digest.slice(0, SESSION_BYTES)
 }
 
-export interface Identity {
+/** An identity's signing key, and the peer id that belongs to it. */
+export interface Signer {
   readonly key: IdentityKey
   /** The 32 bytes of the PeerId. */
   readonly id: Uint8Array
@@ -81,7 +82,7 @@ export async function identityFromSeed(
   suite: Pick<Suite, 'hash' | 'signatures'>,
   seed: Uint8Array,
   kind?: IdentityKind,
-): Promise<Identity> {
+): Promise<Signer> {
   const key = await suite.signatures.signingKey(seed, kind)
   return { key, id: await peerIdOfPreimage(suite.hash, key.preimage) }
 }

@@ -3,7 +3,7 @@
 
 import { utf8 } from '../base/bytes.ts'
 import { checkSize, SIZES, type Suite } from '../crypto/suite.ts'
-import { type Identity, identityFromSeed } from './keys.ts'
+import { type Signer, identityFromSeed } from './keys.ts'
 
 /** Derives the signing key of a persistent identity from its root seed. */
 export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')
@@ -26,7 +26,7 @@ export const ROOT_SEED_BYTES = 32
 export async function identityFromRoot(
   suite: Pick<Suite, 'hash' | 'signatures'>,
   root: Uint8Array,
-): Promise<Identity> {
+): Promise<Signer> {
   checkSize(root, ROOT_SEED_BYTES)
   const seed = await suite.hash.expand(root, IDENTITY_LABEL, SIZES.signatureSeed)
   const identity = await identityFromSeed(suite, seed)

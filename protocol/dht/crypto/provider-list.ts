@@ -5,7 +5,7 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
-import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
+import { derivePeerId, type Signer } from '../../core/identity/keys.ts'
 import { compareBytes } from '../key-space.ts'
 import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {
@@ -50,7 +50,7 @@ export interface ProviderListOptions {
  * out of range.
  */
 export async function signProviderList(
-  { key: signingKey }: Identity,
+  { key: signingKey }: Signer,
   contentKeys: readonly Uint8Array[],
   options: ProviderListOptions,
 ): Promise<Uint8Array> {

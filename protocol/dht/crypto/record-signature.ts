@@ -8,7 +8,7 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
-import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
+import { derivePeerId, type Signer } from '../../core/identity/keys.ts'
 import { DHT_CLOCK_SKEW_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
 import { type ParsedValue, readRecord, recordBytesMax } from '../records/record.ts'
@@ -76,7 +76,7 @@ export type NewRecord = Omit<SignedFields, 'salt'> & { readonly salt?: Uint8Arra
 /** Signs a name or an announcement. Throws a RangeError if the record could never be accepted. */
 export async function signRecord(
   { hash }: Pick<VerifyingSuite, 'hash'>,
-  identity: Identity,
+  identity: Signer,
   record: NewRecord,
 ): Promise<Verified<SignedRecord>> {
   const fields = { ...record, salt: record.salt ?? NO_BYTES }

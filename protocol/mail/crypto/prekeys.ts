@@ -10,7 +10,7 @@ import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import type { Identity } from '../../core/identity/keys.ts'
+import type { Signer } from '../../core/identity/keys.ts'
 import {
   MAIL_INTRODUCTION_REPEAT_MS,
   MAIL_LATE_ARRIVAL_MS,
@@ -91,7 +91,7 @@ const LATE_MESSAGE_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) 
  */
 export async function makePrekeys(
   suite: Suite,
-  owner: Identity,
+  owner: Signer,
   nowMs: number,
   previous: Prekeys = NO_PREKEYS,
   count: number = MAIL_ONE_TIME_PREKEYS_MAX,
@@ -115,7 +115,7 @@ export async function makePrekeys(
  */
 export async function replenish(
   suite: Suite,
-  owner: Identity,
+  owner: Signer,
   nowMs: number,
   previous: Prekeys,
   count: number = MAIL_ONE_TIME_PREKEYS_MAX,
@@ -132,7 +132,7 @@ export async function replenish(
 /** Generates `count` one-time prekeys, and signs them together with the newest signed prekey. */
 async function buildPublication(
   suite: Suite,
-  owner: Identity,
+  owner: Signer,
   retained: Prekeys,
   count: number,
 ): Promise<Published> {

@@ -11,7 +11,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
+import { derivePeerId, type Signer } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_INTRODUCTION_REPEAT_MS, MAIL_LATE_ARRIVAL_MS } from '../limits.ts'
 import { DROP, type DropReason } from './drops.ts'
 import { INTRODUCTION } from './envelope.ts'
@@ -24,7 +24,7 @@ import { clampCreationTime, type PendingIntroduction, type Session } from './ses
 
 /** This client's identity, and the mailbox to which replies should go. */
 export interface Sender {
-  readonly identity: Identity
+  readonly identity: Signer
   /** The 32 bytes of our mailbox's id. */
   readonly mailbox: Uint8Array
 }

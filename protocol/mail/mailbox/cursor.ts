@@ -14,7 +14,7 @@
 //   position   4 × (seq (6 bytes) ‖ lead (1 byte)), most urgent priority first
 
 import * as t from '../../core/base/codec.ts'
-import { costOf, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { defaultPriorityCost, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
 import type { EnvelopeIndex } from './envelope-index.ts'
 import type { EnvelopeEntry } from './types.ts'
@@ -84,7 +84,7 @@ export class ReadPosition {
       queue.lead = Math.max(0, queue.lead - servedLead)
     }
 
-    this.#queues[priority].lead += costOf(priority)
+    this.#queues[priority].lead += defaultPriorityCost(priority)
     this.#queues[priority].seq = seq
   }
 
@@ -107,7 +107,7 @@ function byPriority<Value>(create: (priority: Priority) => Value): Record<Priori
 }
 
 function queuePositionCodec(priority: Priority) {
-  return t.record({ seq: t.u48, lead: t.atMost(t.u8, costOf(priority)) })
+  return t.record({ seq: t.u48, lead: t.atMost(t.u8, defaultPriorityCost(priority)) })
 }
 
 export const POSITION_CODEC = t.mapped(

@@ -9,7 +9,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
-import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { MessageType } from '../../../protocol/core/session/handshake/header.ts'
@@ -35,7 +35,7 @@ export type Interceptor = (carried: Packet) => readonly Packet[]
 
 export class Party {
   readonly name: string
-  readonly identity: Identity
+  readonly identity: Signer
   admits: () => boolean = () => true
   link!: SecureLink
   readonly paths = new Map<PathName, Path>()
@@ -46,7 +46,7 @@ export class Party {
   downs = 0
   givenUp = 0
 
-  constructor(name: string, identity: Identity) {
+  constructor(name: string, identity: Signer) {
     this.name = name
     this.identity = identity
   }
@@ -80,7 +80,7 @@ export class LinkPair {
   hello: Hello | undefined
   #queue: Packet[] = []
 
-  private constructor(suite: Suite, a: Identity, b: Identity) {
+  private constructor(suite: Suite, a: Signer, b: Signer) {
     this.suite = suite
     this.a = new Party('a', a)
     this.b = new Party('b', b)
@@ -266,7 +266,7 @@ export class LinkPair {
   }
 }
 
-export function identityOf(suite: Suite, seed: number): Promise<Identity> {
+export function identityOf(suite: Suite, seed: number): Promise<Signer> {
   return identityFromSeed(suite, new Uint8Array(32).fill(seed))
 }
 

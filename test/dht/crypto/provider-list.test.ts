@@ -6,7 +6,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import { buildMerkleTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import {
@@ -33,8 +33,8 @@ const NOW = 1_800_000_000_000
 const HOW: ProviderListOptions = { createdMs: NOW, ttlSeconds: 86_400, region: 'weur' }
 
 let suite: Suite
-let ann: Identity
-let bob: Identity
+let ann: Signer
+let bob: Signer
 /** The keys are deliberately unsorted. */
 let keys: readonly Uint8Array[]
 beforeAll(async () => {

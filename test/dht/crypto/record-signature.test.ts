@@ -5,7 +5,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { makeValue } from '../../../protocol/dht/crypto/digest.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import {
@@ -55,8 +55,8 @@ const MEMBER_METADATA: NewRecord = {
 }
 
 let suite: Suite
-let ann: Identity
-let bob: Identity
+let ann: Signer
+let bob: Signer
 let name: SignedRecord
 let presence: SignedRecord
 beforeAll(async () => {

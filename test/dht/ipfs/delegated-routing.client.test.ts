@@ -15,7 +15,7 @@ import { create } from 'multiformats/hashes/digest'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
-import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { signRecord } from '../../../protocol/dht/crypto/record-signature.ts'
@@ -53,7 +53,7 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 async function send(
-  peer: Identity,
+  peer: Signer,
   path: string,
   method: string,
   type: string,
@@ -72,7 +72,7 @@ async function send(
 async function newPeer(
   addresses: readonly string[],
   capabilities: readonly string[] = [],
-): Promise<Identity> {
+): Promise<Signer> {
   const peer = await identityFromSeed(suite, randomKey())
   const value = encodeAnnouncement({
     addresses,
@@ -102,7 +102,7 @@ async function newPeer(
   return peer
 }
 
-async function provides(peer: Identity, key: Uint8Array): Promise<void> {
+async function provides(peer: Signer, key: Uint8Array): Promise<void> {
   const list = await signProviderList(peer, [key], {
     ttlSeconds: 600,
     region: '',

@@ -3,7 +3,7 @@
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { type Opened, openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import {
   type Bundle,
@@ -44,7 +44,7 @@ export interface Kept {
 
 export class Correspondent {
   readonly suite: Suite
-  readonly identity: Identity
+  readonly identity: Signer
   readonly mailbox: Uint8Array
   prekeys: Prekeys = NO_PREKEYS
   book: readonly SessionRecord[] = []
@@ -53,7 +53,7 @@ export class Correspondent {
   oneTime: Uint8Array[] = []
   publication = new Uint8Array()
 
-  constructor(suite: Suite, identity: Identity) {
+  constructor(suite: Suite, identity: Signer) {
     this.suite = suite
     this.identity = identity
     this.mailbox = identity.id.map((byte) => byte ^ 0xff)

@@ -4,7 +4,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
 import { introductionPsk } from '../../../protocol/mail/crypto/first-message-keys.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
@@ -29,7 +29,7 @@ beforeAll(async () => {
  * Returns an identity that has the id and public key of `as`, but signs with the private key of
  * `mallory`.
  */
-const posing = (mallory: Identity, as: Identity): Identity => ({
+const posing = (mallory: Signer, as: Signer): Signer => ({
   id: as.id,
   key: { ...as.key, sign: mallory.key.sign },
 })

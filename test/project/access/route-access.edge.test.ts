@@ -14,7 +14,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -347,7 +347,7 @@ describe.each([
 })
 
 describe("access table, for a thief who has broken the Ed25519 key of the data's owner", () => {
-  async function compactRequest({ key }: Identity): Promise<Uint8Array<ArrayBuffer>> {
+  async function compactRequest({ key }: Signer): Promise<Uint8Array<ArrayBuffer>> {
     const challenge = makeClientChallenge(Date.now(), random).bytes
     const audience = await hashAudience(suite.hash, 'https://edge.example', 'default')
     const signature = await key.signCompact(CONTEXTS.pass, concat([challenge, audience]))
@@ -355,7 +355,7 @@ describe("access table, for a thief who has broken the Ed25519 key of the data's
     return concat([challenge, new Uint8Array(PROOF_OF_WORK_BYTES), key.preimage, signature])
   }
 
-  const requestPass = async (identity: Identity) =>
+  const requestPass = async (identity: Signer) =>
     exports.default.fetch('https://edge.example/v1/passes', {
       method: 'POST',
       body: await compactRequest(identity),

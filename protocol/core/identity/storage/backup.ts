@@ -10,7 +10,7 @@ import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { checkSize, type Hash } from '../../crypto/suite.ts'
 import { IDENTITY_BACKUP_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
 import {
-  LOCKED_OVERHEAD_BYTES,
+  BOX_OVERHEAD_BYTES,
   lockBox,
   type StorageCrypto,
   unlockBox,
@@ -19,7 +19,7 @@ import {
 const PREFIX = 'waypost-backup-'
 const VERSION_1_PREFIX = `${PREFIX}1-`
 const CHECKSUM_BYTES = 4
-const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
+const BOX_BYTES = BOX_OVERHEAD_BYTES + ROOT_SEED_BYTES
 
 /**
  * `damaged` means that the text was changed, and `newer` that a later version of Waypost made it.

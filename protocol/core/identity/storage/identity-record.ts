@@ -16,7 +16,7 @@ import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { PERSISTENT_IDENTITY_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
 import {
-  LOCKED_OVERHEAD_BYTES,
+  BOX_OVERHEAD_BYTES,
   lockBox,
   type StorageCrypto,
   unlockBox,
@@ -65,7 +65,7 @@ export function wipeSecrets({ root, storageKey }: Secrets): void {
 
 /** Returns the length of an identity's encrypted secrets. */
 export function sealedSecretsLength(locked: boolean): number {
-  return SIZES.nonce + SECRETS_BYTES + (locked ? LOCKED_OVERHEAD_BYTES : 0) + SIZES.tag
+  return SIZES.nonce + SECRETS_BYTES + (locked ? BOX_OVERHEAD_BYTES : 0) + SIZES.tag
 }
 
 /** Encrypts an identity's secrets. A passphrase is required if `metadata.locked` is true. */

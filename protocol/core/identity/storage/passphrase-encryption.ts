@@ -1,4 +1,5 @@
-// Encrypts a secret with a passphrase, for backups and locked identities. The result is a *box*:
+// Encrypts a secret with a passphrase, for backups and locked identities. The result is a *box*,
+// which has these parts (sizes in bytes):
 //
 //   rounds 4 ‖ salt 16 ‖ ciphertext ‖ tag 16
 //
@@ -19,15 +20,17 @@ import { SIZES, type Suite } from '../../crypto/suite.ts'
  */
 export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 
+/** The algorithms that encrypt what an identity stores: its secrets, entries and backups. */
 export interface StorageCrypto {
   readonly subtle: Subtle
   readonly suite: Pick<Suite, 'aead' | 'hash' | 'random'>
 }
 
+const ROUNDS_BYTES = 4
 const SALT_BYTES = 16
 
 /** How much longer a box is than its secret. */
-export const LOCKED_OVERHEAD_BYTES = 4 + SALT_BYTES + SIZES.tag
+export const BOX_OVERHEAD_BYTES = ROUNDS_BYTES + SALT_BYTES + SIZES.tag
 
 const NONCE = new Uint8Array(SIZES.nonce)
 
@@ -43,7 +46,7 @@ export async function lockBox(
   const key = await suite.aead.key(keyBytes)
   const sealed = await key.seal(NONCE, associatedData, secret)
 
-  return new Writer(LOCKED_OVERHEAD_BYTES + secret.length)
+  return new Writer(BOX_OVERHEAD_BYTES + secret.length)
     .u32(rounds)
     .bytes(salt)
     .bytes(sealed)
@@ -60,7 +63,7 @@ export async function unlockBox(
   associatedData: Uint8Array,
   box: Uint8Array,
 ): Promise<Uint8Array | undefined> {
-  if (box.length < LOCKED_OVERHEAD_BYTES) {
+  if (box.length < BOX_OVERHEAD_BYTES) {
     return undefined
   }
 

@@ -7,7 +7,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
-import { type Identity, isKeyOf } from '../../identity/keys.ts'
+import { type Signer, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { type Hello, makeHello, type SecretKey } from './hello.ts'
 import { boxKeys, type HandshakeSecrets, wipeRemainingKeys, ZERO_NONCE } from './key-schedule.ts'
@@ -17,7 +17,7 @@ import { wipe } from './secrets.ts'
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
 
 export interface InitiatorOptions {
-  readonly identity: Identity
+  readonly identity: Signer
   /** The PeerId of the other peer, as 32 bytes. */
   readonly peer: Uint8Array
   readonly binding: Binding

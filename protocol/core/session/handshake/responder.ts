@@ -7,7 +7,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import type { Suite } from '../../crypto/suite.ts'
-import { derivePeerId, type Identity } from '../../identity/keys.ts'
+import { derivePeerId, type Signer } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { RANDOM_BYTES } from './header.ts'
 import { boxKeys, type HandshakeSecrets, wipeRemainingKeys, ZERO_NONCE } from './key-schedule.ts'
@@ -17,7 +17,7 @@ import { wipe } from './secrets.ts'
 import { type Dropped, dropped, makeSession, type Session } from './session.ts'
 
 export interface ResponderOptions {
-  readonly identity: Identity
+  readonly identity: Signer
   readonly binding: Binding
   /** Called before any public-key operation. Return false to drop the handshake. */
   readonly admits?: () => boolean

@@ -4,7 +4,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
-import type { Identity } from '../../../../protocol/core/identity/keys.ts'
+import type { Signer } from '../../../../protocol/core/identity/keys.ts'
 import type {
   Binding,
   MemberAddress,
@@ -30,7 +30,7 @@ beforeAll(async () => {
  * two are the same.
  */
 const signed =
-  (by: Identity, context: Uint8Array, as = by): Claim =>
+  (by: Signer, context: Uint8Array, as = by): Claim =>
   async (transcript) => {
     const { publicKey } = as.key
     return { publicKey, signature: await by.key.sign(context, concat([transcript, publicKey])) }

@@ -2,7 +2,7 @@
 // them.
 
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
-import { type Identity, identityFromSeed } from '../../../../protocol/core/identity/keys.ts'
+import { type Signer, identityFromSeed } from '../../../../protocol/core/identity/keys.ts'
 import type {
   Binding,
   RelayBinding,
@@ -33,17 +33,17 @@ export const DTLS: Binding = {
   responder: new Uint8Array(32).fill(0x22),
 }
 
-export function identityNo(suite: Suite, number: number): Promise<Identity> {
+export function identityNo(suite: Suite, number: number): Promise<Signer> {
   return identityFromSeed(suite, new Uint8Array(32).fill(number))
 }
 
 export interface Cast {
   /** The initiator. */
-  readonly alice: Identity
+  readonly alice: Signer
   /** The responder. */
-  readonly bob: Identity
+  readonly bob: Signer
   /** An attacker with an identity of its own. */
-  readonly mallory: Identity
+  readonly mallory: Signer
 }
 
 export async function cast(suite: Suite): Promise<Cast> {
@@ -55,12 +55,12 @@ export async function cast(suite: Suite): Promise<Cast> {
 
 export const dial = (
   suite: Suite,
-  from: Identity,
-  to: Identity,
+  from: Signer,
+  to: Signer,
   more: Partial<InitiatorOptions> = {},
 ) => Initiator.start(suite, { identity: from, peer: to.id, binding: RELAY, ...more })
 
-export const listen = (suite: Suite, identity: Identity, more: Partial<ResponderOptions> = {}) =>
+export const listen = (suite: Suite, identity: Signer, more: Partial<ResponderOptions> = {}) =>
   Responder.listen(suite, { identity, binding: RELAY, ...more })
 
 export async function answerM1(responder: Responder, m1: Uint8Array): Promise<Uint8Array> {
