@@ -25,7 +25,9 @@ interface Recipient {
 }
 
 /** What we are about to send over a link. */
-interface Traffic extends Pick<Recipient, 'userId'> {
+interface Traffic {
+  /** The user to whom it is addressed, if any. */
+  readonly userId: string | undefined
   /** False if the frames carry nothing from the application, as with acknowledgements. */
   readonly isMessage: boolean
 }
@@ -37,6 +39,8 @@ interface LinksContext {
   announce(message: FromLeader): void
 }
 
+const linkKey = ({ localTabId, remoteTabId }: MailLink) => `${localTabId} ${remoteTabId}`
+
 export class DeviceLinks {
   readonly #context: LinksContext
   readonly #links = new BoundedMap<string, MailLink>(MAIL_PEERS_MAX)
@@ -47,11 +51,11 @@ export class DeviceLinks {
   }
 
   add(link: MailLink): void {
-    this.#links.set(`${link.localTabId} ${link.remoteTabId}`, link)
+    this.#links.set(linkKey(link), link)
   }
 
   delete(link: MailLink): void {
-    this.#links.delete(`${link.localTabId} ${link.remoteTabId}`)
+    this.#links.delete(linkKey(link))
   }
 
   /** Returns the newest link to the device, or to any device of the peer. */

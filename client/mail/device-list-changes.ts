@@ -83,7 +83,7 @@ function restartSessions(state: MailState, address: DeviceAddress, changes: Chan
 
 /**
  * A device that the peer has removed may have been stolen, and the thief could start a session in
- * the name of another device. A *strict* record sends only in sessions whose device we are sure of.
+ * the name of another device. So we send only in sessions whose device we are sure of.
  */
 function requireVerifiedSessions(state: MailState, address: DeviceAddress, changes: Changes): void {
   const { sessionRecord } = state.getDevice(address)

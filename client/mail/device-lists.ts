@@ -27,14 +27,12 @@ interface AwaitedList extends DeviceList {
 }
 
 interface Lookup {
+  /** By the lease clock, which also counts the time that the device sleeps. */
   readonly beganAtMs: number
   /** Resolves when the edge has answered, or has had enough time to. */
   readonly answerOrTimeout: Promise<unknown>
   state: 'pending' | 'answered' | 'failed'
 }
-
-/** A list must also grow old while the device sleeps, which this clock counts. */
-const clockMs = leaseClockMs
 
 export class DeviceLists {
   readonly #edges: () => ReachableEdges
@@ -71,8 +69,8 @@ export class DeviceLists {
 
   /**
    * Resolves to the last known list, or else to the first one that arrives. It makes no request,
-   * because the outbox keeps asking for as long as it has mail for the peer. The list may be that
-   * of the reachable edges alone, or else one edge's outage would cut off peers without a mailbox.
+   * because the outbox keeps asking for as long as it has mail for the peer. A partial list counts
+   * too. Otherwise one edge's outage would keep us from reaching peers that have no mailbox.
    */
   async waitForList(peer: PeerId): Promise<AwaitedList> {
     const known = this.#lists.get(peer) ?? this.#partialLists.get(peer)
@@ -88,7 +86,7 @@ export class DeviceLists {
 
   #findReusableLookup(peer: PeerId, { needsFreshList }: ListOptions): Lookup | undefined {
     const lookup = this.#lookups.get(peer)
-    if (lookup === undefined || clockMs() > lookup.beganAtMs + MAIL_DEVICE_CACHE_MS) {
+    if (lookup === undefined || leaseClockMs() > lookup.beganAtMs + MAIL_DEVICE_CACHE_MS) {
       return undefined
     }
 
@@ -101,7 +99,7 @@ export class DeviceLists {
 
   #recordLookup(peer: PeerId, answer: Promise<DeviceList | undefined>): Lookup {
     const answerOrTimeout = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
-    const lookup: Lookup = { beganAtMs: clockMs(), answerOrTimeout, state: 'pending' }
+    const lookup: Lookup = { beganAtMs: leaseClockMs(), answerOrTimeout, state: 'pending' }
     this.#lookups.set(peer, lookup)
 
     void answer.then((list) => {

@@ -18,7 +18,7 @@ import type { Changes } from './storage.ts'
 
 export type IncomingPart = Omit<Arrival, 'isBlocked'>
 
-export type OpenResult =
+export type OpenedEnvelope =
   | { readonly kind: 'part'; readonly incoming: IncomingPart }
   /** It had nothing for the inbox, as is the case for an acknowledgement. */
   | { readonly kind: 'noPart' }
@@ -39,7 +39,7 @@ export class EnvelopeOpener {
     this.#outbox = outbox
   }
 
-  async open(received: ReceivedEnvelope, changes: Changes): Promise<OpenResult> {
+  async open(received: ReceivedEnvelope, changes: Changes): Promise<OpenedEnvelope> {
     const envelope = received.envelope.slice()
 
     // Acknowledgements look like any other envelope, but they always have low priority.
@@ -80,7 +80,7 @@ export class EnvelopeOpener {
   }
 
   /** Updates what we know about the sender's device, and returns the envelope's part, if any. */
-  async #accept(decrypted: Decrypted, storedAtMs: number, changes: Changes): Promise<OpenResult> {
+  async #accept(decrypted: Decrypted, storedAtMs: number, changes: Changes): Promise<OpenedEnvelope> {
     const { host, state } = this.#context
     const from = peerIdText(decrypted.from)
     const device = findSendingDevice(decrypted)

@@ -76,17 +76,26 @@ export class EnvelopeReader {
       return
     }
 
-    this.#isReading = true
-    this.#context.state
-      .exclusively(() => this.#readBatch())
-      .then(() => {
-        this.#isReading = false
-        this.resume()
-      }, this.#port.onFatalError)
+    void this.#readBatchAndResume()
   }
 
   close(): void {
     this.#isClosed = true
+  }
+
+  async #readBatchAndResume(): Promise<void> {
+    this.#isReading = true
+
+    try {
+      await this.#context.state.exclusively(() => this.#readBatch())
+    } catch (problem) {
+      // `#isReading` stays set, because nothing more may be read with this state.
+      this.#port.onFatalError(problem)
+      return
+    }
+
+    this.#isReading = false
+    this.resume()
   }
 
   /** Decrypts a batch, commits it together with the sessions, and then releases its envelopes. */

@@ -9,8 +9,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { hasPendingKey } from '../../protocol/users/pins.ts'
 import { nowMs, within } from '../core/index.ts'
 import type { TabContext } from './tab-context.ts'
-import type { OutgoingMail } from './tab-messages.ts'
-import { isTemporary } from './user-lookups.ts'
+import { isTemporaryLookupError } from './user-lookups.ts'
 
 /**
  * How long `send` waits for the lookup. For a user with a pin, `userLookups.find` gives up on a
@@ -18,7 +17,12 @@ import { isTemporary } from './user-lookups.ts'
  */
 const LOOKUP_WAIT_MS = 3_000
 
-type Recipient = Pick<OutgoingMail, 'to' | 'userId' | 'formerIds'>
+interface Recipient {
+  readonly to: PeerId
+  readonly userId: string
+  /** The user's earlier identities. Mail that is queued for them is redirected. */
+  readonly formerIds: readonly PeerId[]
+}
 
 /** Resolves to undefined if the lookup has to be repeated later. */
 export function findUser(
@@ -43,7 +47,7 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
     const user = await context.userLookups.find(userId)
     return { to: user.id, userId, formerIds: user.previousIds }
   } catch (error) {
-    return isTemporary(error)
+    return isTemporaryLookupError(error)
       ? findDuringOutage(context, userId)
       : findWithoutDirectory(context, userId, error)
   }

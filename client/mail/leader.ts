@@ -13,10 +13,15 @@
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import type { Storage } from '../core/index.ts'
+import type { FeatureHost, Storage } from '../core/index.ts'
+import type { Users } from '../users/index.ts'
+import type { StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
+import type { StoredInbox } from '../../protocol/mail/inbox/types.ts'
+import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
+import type { UserLookups } from './user-lookups.ts'
 import { DeviceLinks } from './device-links.ts'
 import { DeviceLists } from './device-lists.ts'
-import { EnvelopeReader, type ReaderPort } from './envelope-reader.ts'
+import { EnvelopeReader } from './envelope-reader.ts'
 import { EnvelopeWriter } from './envelope-writer.ts'
 import { Inbox } from './inbox.ts'
 import type { LeaderContext } from './leader-context.ts'
@@ -33,22 +38,38 @@ import {
   OUT_MESSAGES,
   OUT_SEQUENCES,
   RECEIPTS,
+  type StoredReceipt,
+  type StoredUnaddressed,
   UNADDRESSED,
 } from './storage.ts'
-import type { OutgoingMail, ToLeader, UnaddressedMail } from './tab-messages.ts'
+import type { FromLeader, OutgoingMail, ToLeader, UnaddressedMail } from './tab-messages.ts'
 import { Unaddressed } from './unaddressed.ts'
 
-export interface LeaderOptions
-  extends Pick<LeaderContext, 'host' | 'users' | 'userLookups' | 'announce'>,
-    Pick<ReaderPort, 'isBlocked' | 'onFatalError'> {
+export interface LeaderOptions {
+  readonly host: FeatureHost
+  readonly users: Users
+  readonly userLookups: UserLookups
   readonly device: PeerId
   /** Refuses our commits once another tab leads. */
   readonly storage: Storage
+  /** Sends a message to all tabs, including this one. */
+  announce(message: FromLeader): void
+  isBlocked(peer: PeerId): Promise<boolean>
+  /** The leader's state in memory may be wrong, so this leader must be discarded. */
+  onFatalError(problem: unknown): void
 }
 
-type StoredState = Awaited<ReturnType<typeof loadStoredState>>
+interface StoredState {
+  readonly state: MailState
+  readonly deviceCredentials: DeviceCredentials
+  readonly receipts: readonly StoredReceipt[]
+  readonly unaddressed: readonly StoredUnaddressed[]
+  readonly outbox: StoredOutbox
+  readonly inbox: StoredInbox
+}
 
-async function loadStoredState({ host, users, device, storage }: LeaderOptions) {
+async function loadStoredState(options: LeaderOptions): Promise<StoredState> {
+  const { host, users, device, storage } = options
   const me = { id: host.self.bytes, key: host.self.key }
   const { dateMs } = host.edge.clock
 
@@ -110,7 +131,7 @@ export class Leader {
       outbox,
       isBlocked,
       onFatalError,
-      deleteEnvelopes: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
+      deleteEnvelopes: (ids, unreadable) => this.mailboxes.acknowledge(ids, unreadable),
     })
     this.#linkEvents = new LinkEvents(context, { outbox, inbox, reader: this.#reader })
   }

@@ -17,13 +17,14 @@ interface LinkTargets {
   readonly reader: EnvelopeReader
 }
 
-interface ReceivedFrame<Frame = LinkFrame> {
+interface ReceivedFrame {
   readonly link: MailLink
   readonly via: Via
-  readonly frame: Frame
+  readonly frame: LinkFrame
 }
 
-type FrameOfKind<Kind> = Extract<LinkFrame, { kind: Kind }>
+type ContentFrame = Extract<LinkFrame, { kind: 'content' }>
+type AckFrame = Extract<LinkFrame, { kind: 'acknowledgement' }>
 
 export class LinkEvents {
   readonly #context: LeaderContext
@@ -89,10 +90,10 @@ export class LinkEvents {
   onFrame({ link, via, frame }: ReceivedFrame): void {
     switch (frame.kind) {
       case 'content':
-        return this.#onContent({ link, via, frame })
+        return this.#onContent(link, via, frame)
 
       case 'acknowledgement':
-        return this.#onAcknowledgement({ link, via, frame })
+        return this.#onAcknowledgement(link, via, frame)
 
       case 'ackConfirmed':
         return this.#inbox.dispatch({ ...frame, from: link.peer })
@@ -110,7 +111,7 @@ export class LinkEvents {
     }
   }
 
-  #onContent({ link, via, frame }: ReceivedFrame<FrameOfKind<'content'>>): void {
+  #onContent(link: MailLink, via: Via, frame: ContentFrame): void {
     const { peer, device } = link
     const { part } = frame
 
@@ -124,7 +125,7 @@ export class LinkEvents {
     this.#reader.readFromLink({ from: peer, device, via, accessKey, part })
   }
 
-  #onAcknowledgement({ link, via, frame }: ReceivedFrame<FrameOfKind<'acknowledgement'>>): void {
+  #onAcknowledgement(link: MailLink, via: Via, frame: AckFrame): void {
     const { state, announce } = this.#context
     const { ackKey, acknowledgement } = frame
     this.#outbox.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey, via })

@@ -22,7 +22,7 @@ export interface Answer {
   readonly body: Readonly<Record<string, unknown>>
 }
 
-type Outcome =
+type RequestOutcome =
   | { readonly kind: 'answered'; readonly answer: Answer }
   | { readonly kind: 'failed'; readonly error: unknown }
 
@@ -79,7 +79,7 @@ export class MailboxHttp {
   }
 
   /** Rejects only if `onUserDenied` throws, which must not pass for an outage. */
-  async #send(path: string, request: MailboxRequest): Promise<Outcome> {
+  async #send(path: string, request: MailboxRequest): Promise<RequestOutcome> {
     let answer: Answer
     try {
       answer = await this.#fetchAnswer(path, request)

@@ -118,7 +118,7 @@ export class Mailboxes {
     const mailboxes = working.map((edge) => this.#ensureMailbox(edge))
 
     return {
-      apis: mailboxes.map(({ api }) => api),
+      apis: mailboxes.map(({ peersApi }) => peersApi),
       ownApis: mailboxes.map(({ ownApi }) => ownApi),
       areAllReachable,
     }
@@ -181,13 +181,13 @@ export class Mailboxes {
    * Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them,
    * and reports the unreadable ones.
    */
-  delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
+  acknowledge(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
     // If these envelopes have filled our list of sessions that began without a one-time prekey,
     // further such senders need a new signed prekey.
     const needsNewPrekey = isReplayListFull(this.#mailState.prekeys)
 
     for (const mailbox of this.#mailboxes.values()) {
-      mailbox.delete(ids, unreadable)
+      mailbox.acknowledge(ids, unreadable)
 
       if (needsNewPrekey) {
         mailbox.refreshKeys()

@@ -55,7 +55,7 @@ type Status =
 
 export class OwnMailbox {
   /** The requests to other peers' mailboxes at this edge. */
-  readonly api: MailboxApi
+  readonly peersApi: MailboxApi
   /** The requests to this mailbox. */
   readonly ownApi: OwnMailboxApi
   readonly #http: MailboxHttp
@@ -86,7 +86,7 @@ export class OwnMailbox {
       onUserDenied: listener.onUserDenied,
       onUnreadableResponse: host.report.failure("reading a mailbox's response"),
     })
-    this.api = new MailboxApi(this.#http)
+    this.peersApi = new MailboxApi(this.#http)
     this.ownApi = new OwnMailboxApi(this.#http, host.self.id, device)
 
     this.#restorer = new MailboxRestorer(this.ownApi, state.ownAccessKey, {
@@ -146,7 +146,7 @@ export class OwnMailbox {
   }
 
   /** Acknowledges the envelopes that came from this mailbox, and reports the unreadable ones. */
-  delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
+  acknowledge(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
     if (unreadable.length > 0) {
       this.ownApi.reportUnreadable(unreadable)
     }
@@ -208,10 +208,13 @@ export class OwnMailbox {
   async #publish(retries = 0): Promise<void> {
     this.#publishRetry?.cancel()
 
-    const status = await this.#prekeys.publish().then(
-      (): Status => ({ kind: 'ready' }),
-      (problem): Status => ({ kind: 'publishing', problem }),
-    )
+    let status: Status = { kind: 'ready' }
+    try {
+      await this.#prekeys.publish()
+    } catch (problem) {
+      status = { kind: 'publishing', problem }
+    }
+
     if (!this.#isConnected) {
       return // The next connection publishes again.
     }

@@ -171,14 +171,14 @@ export class ProcessChannel {
 
   /** Records that our process has this member. Its queue may be left from a crashed process. */
   async #claimMember(member: string): Promise<void> {
-    const changes = deletionOf(await this.#storage.list(queueFolder(member)))
+    const changes = changesToDelete(await this.#storage.list(queueFolder(member)))
     changes.set(MEMBERS + member, utf8(this.#options.processId))
 
     await this.#storage.commit(changes)
   }
 
   async #deleteMember(member: string): Promise<void> {
-    const changes = deletionOf(await this.#storage.list(queueFolder(member)))
+    const changes = changesToDelete(await this.#storage.list(queueFolder(member)))
     changes.set(MEMBERS + member, undefined)
 
     await this.#storage.commit(changes)
@@ -196,7 +196,7 @@ export class ProcessChannel {
       return
     }
 
-    await this.#storage.commit(deletionOf(batches))
+    await this.#storage.commit(changesToDelete(batches))
 
     if (this.#isClosed) {
       return
@@ -259,6 +259,6 @@ export class ProcessChannel {
 }
 
 /** In a commit, a key without a value is deleted. */
-function deletionOf(entries: readonly (readonly [key: string, value: Uint8Array])[]): Changes {
+function changesToDelete(entries: readonly (readonly [key: string, value: Uint8Array])[]): Changes {
   return new Map(entries.map(([key]) => [key, undefined]))
 }

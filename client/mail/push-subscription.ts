@@ -3,7 +3,7 @@
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { type EdgeAccess, type FeatureHost, responseError } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, type FeatureHost, responseError } from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
 
 const PUSH_ENDPOINT = 'push endpoint'
@@ -14,6 +14,14 @@ export function rememberSubscription(host: FeatureHost, endpoint: string): Promi
 
 export function forgetSubscription(host: FeatureHost): Promise<void> {
   return host.storage.commit(new Map([[PUSH_ENDPOINT, undefined]]))
+}
+
+export function subscriptionPath(host: FeatureHost, device: DeviceCredentials): string {
+  return `v1/mailboxes/${host.self.id}/push?device=${device.id}`
+}
+
+export function subscribeRequest(device: DeviceCredentials, endpoint: string): EdgeRequest {
+  return { method: 'PUT', headers: deviceHeaders(device), body: JSON.stringify({ endpoint }) }
 }
 
 /** Subscribes again at an edge, if the application has enabled push there. */
@@ -27,11 +35,9 @@ export async function restoreSubscription(
     return
   }
 
-  const response = await edge.fetch(`v1/mailboxes/${host.self.id}/push?device=${device.id}`, {
-    headers: deviceHeaders(device),
-    method: 'PUT',
-    body: JSON.stringify({ endpoint: new TextDecoder().decode(stored) }),
-  })
+  const endpoint = new TextDecoder().decode(stored)
+  const path = subscriptionPath(host, device)
+  const response = await edge.fetch(path, subscribeRequest(device, endpoint))
 
   if (!response.ok) {
     throw responseError(edge.url, response.status, await response.text())

@@ -16,7 +16,7 @@ import {
 } from '../core/index.ts'
 import { getEdges, hasFeature, missingFeatureError } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
-import { forgetSubscription, rememberSubscription } from './push-subscription.ts'
+import { forgetSubscription, rememberSubscription, subscribeRequest, subscriptionPath } from './push-subscription.ts'
 
 /** A new device's mailbox exists only once mail has connected to it, so we wait up to 15 s. */
 const ATTEMPTS_MAX = 30
@@ -26,7 +26,9 @@ export async function enablePush(
   waypost: Waypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
-  const { host, edges, path, headers } = await locateMailbox(waypost, 'enablePush')
+  const { host, edges, path, device } = await locateMailbox(waypost, 'enablePush')
+
+  // A caller without types may have passed no registration at all.
   const manager = registration?.pushManager
   if (manager === undefined) {
     const problem = 'enablePush: the service worker registration has no `pushManager`'
@@ -36,7 +38,7 @@ export async function enablePush(
   }
 
   const key = await fetchCommonPushKey(edges)
-  await waitUntilActive(registration)
+  await waitWhileInstalling(registration)
 
   // Browsers refuse to subscribe with a new key while a subscription with another key exists.
   const existing = await manager.getSubscription()
@@ -50,8 +52,8 @@ export async function enablePush(
       throw subscriptionError(cause)
     })
 
-  const init = { method: 'PUT', headers, body: JSON.stringify({ endpoint }) }
-  await Promise.all(edges.map((edge) => requestUntilMailboxExists(edge, path, init)))
+  const init = subscribeRequest(device, endpoint)
+  await Promise.all(edges.map((edge) => requestOrThrow(edge, path, init)))
 
   // Mail subscribes again with this if the edge loses the subscription.
   await rememberSubscription(host, endpoint)
@@ -59,11 +61,11 @@ export async function enablePush(
 
 /** Leaves the browser's subscription in place, since other identities on this page may use it. */
 export async function disablePush(waypost: Waypost): Promise<void> {
-  const { host, edges, path, headers } = await locateMailbox(waypost, 'disablePush')
+  const { host, edges, path, device } = await locateMailbox(waypost, 'disablePush')
   await forgetSubscription(host)
 
-  const init = { method: 'DELETE', headers }
-  await Promise.all(edges.map((edge) => requestUntilMailboxExists(edge, path, init)))
+  const init = { method: 'DELETE', headers: deviceHeaders(device) }
+  await Promise.all(edges.map((edge) => requestOrThrow(edge, path, init)))
 }
 
 /** A browser has only one subscription, so all edges must sign their pushes with the same key. */
@@ -79,7 +81,7 @@ async function fetchCommonPushKey(edges: readonly EdgeAccess[]): Promise<string>
 }
 
 async function fetchPushKey(edge: EdgeAccess): Promise<string> {
-  const response = await requestUntilMailboxExists(edge, 'v1/push')
+  const response = await requestOrThrow(edge, 'v1/push')
   const { key } = await response.json()
 
   return String(key)
@@ -104,9 +106,9 @@ function subscriptionError(cause: Error): WaypostError {
 
 /**
  * Waits for a newly registered service worker to activate, because a push subscription requires an
- * active service worker.
+ * active service worker. If the worker fails (`redundant`), we go on, and subscribing reports that.
  */
-async function waitUntilActive(registration: ServiceWorkerRegistration): Promise<void> {
+async function waitWhileInstalling(registration: ServiceWorkerRegistration): Promise<void> {
   const { active, installing, waiting } = registration
   const worker = active ? undefined : (installing ?? waiting)
   while (worker && !['activating', 'activated', 'redundant'].includes(worker.state)) {
@@ -125,16 +127,11 @@ async function locateMailbox(waypost: Waypost, caller: string) {
   }
 
   const device = await getUsers(waypost).deviceCredentials()
-  return {
-    host,
-    edges: getEdges(host).configured,
-    path: `v1/mailboxes/${host.self.id}/push?device=${device.id}`,
-    headers: deviceHeaders(device),
-  }
+  return { host, edges: getEdges(host).configured, path: subscriptionPath(host, device), device }
 }
 
-/** Rejects for any other refusal, and if the mailbox does not appear in time. */
-async function requestUntilMailboxExists(
+/** Rejects if the edge refuses the request. Only `no-such-mailbox` is retried for a while. */
+async function requestOrThrow(
   edge: EdgeAccess,
   path: string,
   init?: EdgeRequest,

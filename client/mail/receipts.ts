@@ -3,6 +3,7 @@
 // an outcome is not lost to a reload, or because it arrived before the application was listening.
 
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure, ReceiptState } from '../../protocol/mail/outbox/types.ts'
 import { nowMs } from '../core/index.ts'
@@ -18,9 +19,13 @@ const RECEIPTS_MAX = 100_000
  */
 const STARTUP_GRACE_MS = MINUTE_MS
 
-interface Outcome {
-  readonly message: Pick<StoredReceipt, 'id' | 'userId' | 'channel'> & {
-    readonly to?: StoredReceipt['to']
+interface MessageOutcome {
+  readonly message: {
+    readonly id: string
+    /** Absent if the message was for a user whose peer id we have never found. */
+    readonly to?: PeerId | undefined
+    readonly userId: string | undefined
+    readonly channel: string
   }
   readonly state: ReceiptState
   readonly failure?: Failure
@@ -45,7 +50,7 @@ export class Receipts {
     }
   }
 
-  add({ message, state, failure }: Outcome): void {
+  add({ message, state, failure }: MessageOutcome): void {
     const { journal, dateMs } = this.#context.state
     const { id, to, userId, channel } = message
     const stored = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }

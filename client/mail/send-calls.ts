@@ -32,20 +32,19 @@ import type { OutgoingMail, UnaddressedMail } from './tab-messages.ts'
 /** How many cancelled messages this tab remembers. */
 const CANCELLED_MAX = 1_024
 
-/** What the application has passed to `send()`. */
-type SendRequest = RoutedMessage
+type SendOptions = RoutedMessage['options']
 
 interface Call {
   /** A message to a user has no `to` until someone has looked up that user's peer id. */
   message: OutgoingMail | UnaddressedMail
-  readonly options: SendRequest['options']
+  readonly options: SendOptions
   readonly result: PromiseWithResolvers<Via>
   /** Aborted when the message has left or failed. */
   readonly ended: AbortController
 }
 
 export class SendCalls {
-  readonly linkSends: LinkSends
+  readonly #linkSends: LinkSends
   readonly #context: TabContext
   readonly #receiptEvents: ReceiptEvents
   readonly #lacksMailbox: (peer: PeerId) => boolean
@@ -64,7 +63,7 @@ export class SendCalls {
     this.#context = context
     this.#receiptEvents = receiptEvents
     this.#lacksMailbox = lacksMailbox
-    this.linkSends = new LinkSends(context.channels, receiptEvents, (input) => this.dispatch(input))
+    this.#linkSends = new LinkSends(context.channels, receiptEvents, (input) => this.dispatch(input))
 
     this.#machine = new RoutingMachine<Endpoint>({
       findEndpoint: (message) => findLoggedInEndpoint(context.channels, message),
@@ -74,7 +73,7 @@ export class SendCalls {
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
-  async send(request: SendRequest, deadlineMs: number): Promise<Via> {
+  async send(request: RoutedMessage, deadlineMs: number): Promise<Via> {
     const name = toRecipientName(request.to)
 
     // We look up the recipient at once. Lookups finish in any order, so `#order` delays the routing
@@ -90,6 +89,11 @@ export class SendCalls {
 
   dispatch(input: RoutingInput<Endpoint>): void {
     this.#runner.dispatch(input)
+  }
+
+  /** Called when a peer says that it has handled a message that bypassed the outbox. */
+  onHandled(peer: PeerId, id: string): void {
+    this.#linkSends.onHandled(peer, id)
   }
 
   /** Takes a message out of the outbox, and ends its call if this tab has one. */
@@ -135,7 +139,7 @@ export class SendCalls {
   // ---- starting a call --------------------------------------------------------------------------
 
   /** Finds the recipient, and starts the call's timeout. */
-  async #begin(request: SendRequest, name: RecipientName, deadlineMs: number): Promise<Call> {
+  async #begin(request: RoutedMessage, name: RecipientName, deadlineMs: number): Promise<Call> {
     const { channels } = this.#context
     const { channel, data, options } = request
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, copyToSelf, signal } = options
@@ -188,7 +192,7 @@ export class SendCalls {
     }
   }
 
-  #register(message: Call['message'], options: Call['options']): Call {
+  #register(message: OutgoingMail | UnaddressedMail, options: SendOptions): Call {
     const { id } = message
     const call: Call = {
       message,
@@ -208,7 +212,7 @@ export class SendCalls {
   }
 
   /** Learns what the machine needs to know about the recipient, and lets it choose a route. */
-  async #route(call: Call, request: SendRequest): Promise<void> {
+  async #route(call: Call, request: RoutedMessage): Promise<void> {
     const { message, options } = call
     const targetTab = findNamedTab(this.#context.channels, request.to)
 
@@ -230,7 +234,7 @@ export class SendCalls {
   }
 
   /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
-  #copyToSelf(original: OutgoingMail, options: Call['options']): void {
+  #copyToSelf(original: OutgoingMail, options: SendOptions): void {
     const { host } = this.#context
     const copy = createOwnCopy(host, original)
     showInOtherTabs(this.#context, copy)
@@ -258,7 +262,7 @@ export class SendCalls {
         return toLeader({ kind: 'cancel', id: effect.id })
       case 'sendByLink': {
         const { message, options } = this.#getCall(effect.id)
-        return this.linkSends.send(effect.endpoint, message, options)
+        return this.#linkSends.send(effect.endpoint, message, options)
       }
       case 'timeOut':
         return this.#timeOut(this.#getCall(effect.id))
@@ -308,6 +312,6 @@ export class SendCalls {
   }
 }
 
-function summarize({ id, to, userId, channel, data }: Call['message']): MessageSummary {
+function summarize({ id, to, userId, channel, data }: OutgoingMail | UnaddressedMail): MessageSummary {
   return { id, to, userId, channel, bytes: data.length }
 }

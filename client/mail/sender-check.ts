@@ -29,7 +29,7 @@ const UNKNOWN_ANSWERS_MAX = 6
 const RETRY_MS = 2_000
 const RETRY_MAX_MS = 20_000
 
-type Verdict = Sender | { readonly kind: 'lookupFailed' }
+type SenderLookup = Sender | { readonly kind: 'lookupFailed' }
 
 export interface SenderActions {
   admit(message: InboxMessage, userId: string | undefined): void
@@ -113,7 +113,7 @@ export class SenderCheck {
     return contradictsPin ? undefined : { kind: 'user', userId }
   }
 
-  async #lookUp(from: PeerId): Promise<Verdict> {
+  async #lookUp(from: PeerId): Promise<SenderLookup> {
     const { host, users } = this.#context
     try {
       return await users.findSender(from)
@@ -124,7 +124,7 @@ export class SenderCheck {
   }
 
   async #admitOrRefuseHeld(from: PeerId): Promise<void> {
-    const sender = (await this.#lookUpUntilFinal(from)) ?? { kind: 'lookupFailed' }
+    const sender = await this.#lookUpUntilFinal(from)
     const messages = this.#held.get(from) ?? []
     this.#held.delete(from)
 
@@ -143,10 +143,10 @@ export class SenderCheck {
 
   /**
    * Looks the sender up until the answer is final, or has been `unknown` too often. Failed lookups
-   * do not count towards that limit, so an outage never causes mail to be refused. Resolves to
-   * undefined if we close, or no longer hold a message of this sender.
+   * do not count towards that limit, so an outage never causes mail to be refused. Gives up with
+   * `lookupFailed` if we close, or no longer hold a message of this sender.
    */
-  async #lookUpUntilFinal(from: PeerId): Promise<Verdict | undefined> {
+  async #lookUpUntilFinal(from: PeerId): Promise<SenderLookup> {
     const { signal } = this.#closing
     let unknownAnswers = 0
     const hasHeldMessages = () => (this.#held.get(from)?.size ?? 0) > 0
@@ -169,7 +169,7 @@ export class SenderCheck {
       }
     }
 
-    return undefined
+    return { kind: 'lookupFailed' }
   }
 
   /** Resolves once this key no longer awaits the application's approval, or we close. */
@@ -193,11 +193,11 @@ export class SenderCheck {
   }
 }
 
-function isFinalAnswer({ kind }: Verdict): boolean {
+function isFinalAnswer({ kind }: SenderLookup): boolean {
   return kind === 'user' || kind === 'guest' || kind === 'replaced'
 }
 
-function isAdmitted(sender: Verdict, { storedAtMs }: InboxMessage): boolean {
+function isAdmitted(sender: SenderLookup, { storedAtMs }: InboxMessage): boolean {
   if (sender.kind !== 'replaced') {
     return sender.kind === 'user' || sender.kind === 'guest'
   }
@@ -207,6 +207,6 @@ function isAdmitted(sender: Verdict, { storedAtMs }: InboxMessage): boolean {
   return storedAtMs !== undefined && storedAtMs < sender.replacedAtMs
 }
 
-function confirmedUserId(sender: Verdict): string | undefined {
+function confirmedUserId(sender: SenderLookup): string | undefined {
   return sender.kind === 'user' || sender.kind === 'replaced' ? sender.userId : undefined
 }

@@ -1,10 +1,14 @@
 // Lets the *leader* (the one tab of this device that runs the outbox and the inbox) send and
-// receive mail over this tab's connections. Every tab has one `TabLinks`, which reports to the
-// leader, and sends the leader's frames.
+// receive mail over this tab's links. Every tab has one `TabLinks`, which reports to the leader,
+// and sends the leader's frames.
 //
-// A connection leads to an *endpoint*, which is one tab of a peer. Mail is addressed to devices, so
-// the two endpoints first greet each other with a `hello` frame that names their device. They do so
-// only once there is mail between them. The result is a *link*, on which mail can travel.
+// A link leads to an *endpoint*, which is one tab of a peer. Mail is addressed to devices, so once
+// there is mail between two endpoints, they greet each other with a `hello` frame that names their
+// device. We then describe the link to the leader, as a `MailLink`. A greeting goes like this:
+//
+//   unanswered       → device           the endpoint's `hello` arrives
+//   unanswered       → claimsEphemeral  its client answers that it does not run the feature `mail`
+//   claimsEphemeral  → ephemeral        the leader confirms that the peer has no stored identity
 
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -15,7 +19,7 @@ import {
   tryDecodeLinkFrame,
 } from '../../protocol/mail/envelope-content.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import { getLinks as getConnections, type RouterPort } from '../core/internals.ts'
+import { getLinks, type RouterPort } from '../core/internals.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
 
 /** How long the first message waits for an endpoint's `hello`, before it goes to the mailbox. */
@@ -26,7 +30,7 @@ type GreetingState =
   | { readonly kind: 'unanswered' }
   /** Its `hello` has named its device. */
   | { readonly kind: 'device'; readonly link: MailLink }
-  /** It says that it has no mail. It may have no stored identity, or be a removed device. */
+  /** It says that it does not run mail. It may have no stored identity, or be a removed device. */
   | { readonly kind: 'claimsEphemeral'; readonly link: MailLink }
   /** The leader has checked that claim, and the peer really has no stored identity. */
   | { readonly kind: 'ephemeral'; readonly link: MailLink }
@@ -40,7 +44,7 @@ interface Greeting {
   completedOrTimeout?: Promise<void>
 }
 
-export interface LinksListener {
+export interface TabLinksListener {
   toLeader(message: ToLeader): void
   /** The peer's application has handled a message that bypassed our outbox. */
   onHandled(peer: PeerId, id: string): void
@@ -51,11 +55,11 @@ export class TabLinks {
   /** The application's channels in this tab. */
   readonly #channels: RouterPort
   readonly #device: PeerId
-  readonly #listener: LinksListener
+  readonly #listener: TabLinksListener
   /** By the connection id of the endpoint, which a `MailLink` calls `remoteTabId`. */
   readonly #greetings = new Map<string, Greeting>()
 
-  constructor(host: FeatureHost, channels: RouterPort, device: PeerId, listener: LinksListener) {
+  constructor(host: FeatureHost, channels: RouterPort, device: PeerId, listener: TabLinksListener) {
     this.#host = host
     this.#channels = channels
     this.#device = device
@@ -63,8 +67,7 @@ export class TabLinks {
   }
 
   start(): void {
-    // An endpoint without mail cannot say `hello`, so its client answers that mail is absent.
-    this.#host.peers.onAbsent((from) => this.#onGreeted(from, undefined))
+    this.#host.peers.onAbsent((from) => this.#onMailAbsent(from))
     this.#host.peers.onChange((endpoint, isConnected) => {
       if (isConnected) {
         this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
@@ -103,7 +106,7 @@ export class TabLinks {
       }
     }
 
-    for (const { endpoint } of getConnections(this.#host).all) {
+    for (const { endpoint } of getLinks(this.#host).all) {
       this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
     }
   }
@@ -137,7 +140,7 @@ export class TabLinks {
       return
     }
 
-    getConnections(this.#host).connect(endpoint)
+    getLinks(this.#host).connect(endpoint)
 
     for (const frame of frames) {
       this.send(endpoint, frame)
@@ -145,8 +148,8 @@ export class TabLinks {
   }
 
   /**
-   * Sends a frame. If that fails, we only stop using the link, because whatever the peer does not
-   * acknowledge is sent again through its mailbox.
+   * Sends a frame. That fails if the link is gone, and we then just stop using it. Whatever the
+   * peer does not acknowledge is sent again through its mailbox.
    */
   send(endpoint: Endpoint, frame: LinkFrame): void {
     const priority = framePriority(frame)
@@ -154,7 +157,6 @@ export class TabLinks {
 
     this.#host.peers
       .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true, wantsAbsenceNotice })
-      // A send fails if the link is gone, so we stop using it.
       .catch(() => this.#forget(endpoint.connectionId))
   }
 
@@ -177,7 +179,7 @@ export class TabLinks {
 
     switch (frame.kind) {
       case 'hello':
-        return this.#onGreeted(from, frame)
+        return this.#onHello(from, frame.device, frame.wantsReply)
 
       // A receipt needs no greeting, because it counts only if we sent that message to that peer.
       case 'handled':
@@ -198,25 +200,23 @@ export class TabLinks {
     // the frame and greet it again, which makes it resend.
     const state = this.#greetings.get(from.connectionId)?.state
     if (state === undefined) {
-      this.#getOrAddGreeting(from)
+      this.#addGreeting(from)
       this.#sayHello(from, { wantsReply: true })
       return
     }
 
-    // The same goes for the frames that it has sent before our greeting reached it.
+    // The endpoint sent this frame before our `hello` reached it, and will resend it.
     if (state.kind === 'unanswered') {
       return
     }
 
-    // Only a connection with a direct path has `directAliveAtMs`.
-    const isDirect = getConnections(this.#host).find(from)?.directAliveAtMs !== undefined
+    // Only a link with a direct path has `directAliveAtMs`.
+    const isDirect = getLinks(this.#host).find(from)?.directAliveAtMs !== undefined
     const via = isDirect ? 'direct' : 'relay'
     this.#listener.toLeader({ kind: 'frameReceived', link: state.link, via, frame })
   }
 
-  /** `hello` is undefined if the endpoint has answered that it has no mail. */
-  #onGreeted(from: Endpoint, hello: Extract<LinkFrame, { kind: 'hello' }> | undefined): void {
-    const device = hello?.device
+  #onHello(from: Endpoint, device: PeerId, wantsReply: boolean): void {
     const greeting = this.#getOrAddGreeting(from)
     const { state } = greeting
 
@@ -227,23 +227,39 @@ export class TabLinks {
       return
     }
 
-    if (hello?.wantsReply) {
+    if (wantsReply) {
       this.#sayHello(from, { wantsReply: false })
     }
 
-    const link = {
-      localTabId: this.#host.waypost.connectionId,
-      remoteTabId: from.connectionId,
-      peer: from.id,
-      userId: from.access?.userId,
-      device,
+    const link = this.#describeLink(from, device)
+    greeting.state = { kind: 'device', link }
+    this.#listener.toLeader({ kind: 'linkOpened', link })
+    greeting.completed.resolve()
+  }
+
+  /** An endpoint that does not run mail cannot say `hello`, so its client answers for it. */
+  #onMailAbsent(from: Endpoint): void {
+    const greeting = this.#getOrAddGreeting(from)
+    const { kind } = greeting.state
+
+    // An endpoint that has named its device cannot take that back.
+    if (kind === 'device') {
+      this.#host.report.dropped('malformed')
+      return
     }
 
-    greeting.state = stateAfterHello(state, link)
+    const link = this.#describeLink(from, undefined)
+    greeting.state = { kind: kind === 'unanswered' ? 'claimsEphemeral' : kind, link }
     this.#listener.toLeader({ kind: 'linkOpened', link })
+  }
 
-    if (greeting.state.kind === 'device') {
-      greeting.completed.resolve()
+  #describeLink(endpoint: Endpoint, device: PeerId | undefined): MailLink {
+    return {
+      localTabId: this.#host.waypost.connectionId,
+      remoteTabId: endpoint.connectionId,
+      peer: endpoint.id,
+      userId: endpoint.access?.userId,
+      device,
     }
   }
 
@@ -252,7 +268,7 @@ export class TabLinks {
   }
 
   /**
-   * True if the application's channels can reach this endpoint. A connection that exists only for
+   * True if the application's channels can reach this endpoint. A link that exists only for
    * another feature must not carry mail, or strangers could avoid the mailbox's proof of work.
    */
   #isReachableByChannels(endpoint: Endpoint): boolean {
@@ -262,7 +278,11 @@ export class TabLinks {
   }
 
   #getOrAddGreeting(endpoint: Endpoint): Greeting {
-    const greeting = this.#greetings.get(endpoint.connectionId) ?? {
+    return this.#greetings.get(endpoint.connectionId) ?? this.#addGreeting(endpoint)
+  }
+
+  #addGreeting(endpoint: Endpoint): Greeting {
+    const greeting: Greeting = {
       endpoint,
       state: { kind: 'unanswered' },
       completed: Promise.withResolvers<void>(),
@@ -285,15 +305,6 @@ export class TabLinks {
       this.#listener.toLeader({ kind: 'linkClosed', link: greeting.state.link })
     }
   }
-}
-
-function stateAfterHello(state: GreetingState, link: MailLink): GreetingState {
-  // A repeated `hello` only updates the link.
-  if (state.kind !== 'unanswered') {
-    return { ...state, link }
-  }
-
-  return link.device === undefined ? { kind: 'claimsEphemeral', link } : { kind: 'device', link }
 }
 
 /** Greetings and acknowledgements go ahead of all messages. */

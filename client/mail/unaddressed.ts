@@ -22,7 +22,7 @@ import { createOwnCopy } from './own-copy.ts'
 import type { Receipts } from './receipts.ts'
 import { type StoredUnaddressed, UNADDRESSED } from './storage.ts'
 import type { OutgoingMail, UnaddressedMail } from './tab-messages.ts'
-import { isTemporary } from './user-lookups.ts'
+import { isTemporaryLookupError } from './user-lookups.ts'
 
 /** A message in the queue, which numbers it (`order`) when it stores it. */
 type QueuedMessage = Omit<StoredUnaddressed, 'order'>
@@ -157,7 +157,7 @@ export class Unaddressed {
   #toPermanentFailure(error: unknown) {
     const { host } = this.#context
     const isClosing = this.#isClosed || host.signal.aborted
-    if (isClosing || isTemporary(error)) {
+    if (isClosing || isTemporaryLookupError(error)) {
       return undefined
     }
 

@@ -67,7 +67,7 @@ export class UserLookups {
 }
 
 /** True if a lookup that failed in this way may succeed later. */
-export function isTemporary(error: unknown): boolean {
+export function isTemporaryLookupError(error: unknown): boolean {
   const codes = ['edge-unreachable', 'timeout', 'quota', 'rate-limited']
   return error instanceof WaypostError && codes.includes(error.code)
 }

@@ -16,19 +16,19 @@ import type { ProofVerifier } from './proof-verifier.ts'
 const BATCHES_IN_FLIGHT_MAX = 256
 const BUSY_RETRY_MS = 250
 
-interface MailboxAccess {
+interface MailboxPolicy {
   acceptsMail(): boolean
   accessRules(): AccessRules
 }
 
 export class BatchReceiver {
-  readonly #access: MailboxAccess
+  readonly #policy: MailboxPolicy
   readonly #proofs: ProofVerifier
   readonly #puts: PaidPuts
   #batchesInFlight = 0
 
-  constructor(access: MailboxAccess, proofs: ProofVerifier, puts: PaidPuts) {
-    this.#access = access
+  constructor(policy: MailboxPolicy, proofs: ProofVerifier, puts: PaidPuts) {
+    this.#policy = policy
     this.#proofs = proofs
     this.#puts = puts
   }
@@ -52,7 +52,7 @@ export class BatchReceiver {
       return refused('malformed')
     }
 
-    if (!this.#access.acceptsMail()) {
+    if (!this.#policy.acceptsMail()) {
       return refused('no-such-mailbox')
     }
 
@@ -63,7 +63,7 @@ export class BatchReceiver {
     this.#batchesInFlight++
 
     try {
-      const rules = this.#access.accessRules()
+      const rules = this.#policy.accessRules()
       const { puts, refusal } = await this.#proofs.verify(requests, context, rules)
 
       if (refusal !== undefined) {

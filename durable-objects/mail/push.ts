@@ -48,25 +48,25 @@ export class Pusher {
       return
     }
 
-    const { kv } = this.#ctx.storage
-    const quietUntilMs = kv.get<StoredSubscription>(SUBSCRIPTION_KEY)?.quietUntilMs ?? 0
-    const isQuiet = quietUntilMs > Date.now()
-    const current = this.#subscription
-
-    if (subscription !== null) {
-      const isUnchanged =
-        current?.endpoint === subscription.endpoint && current?.contact === subscription.contact
-      if (!isUnchanged) {
-        this.#store(subscription, quietUntilMs)
-      }
-
+    const quietUntilMs = this.#readRow()?.quietUntilMs ?? 0
+    if (subscription === null) {
+      this.#unsubscribe(quietUntilMs)
       return
     }
 
-    // The row must outlast the quiet period, or subscribing again would allow another push at once.
-    if (!isQuiet) {
-      kv.delete(SUBSCRIPTION_KEY)
-    } else if (current !== undefined) {
+    const current = this.#subscription
+    const isUnchanged =
+      current?.endpoint === subscription.endpoint && current?.contact === subscription.contact
+    if (!isUnchanged) {
+      this.#store(subscription, quietUntilMs)
+    }
+  }
+
+  /** The row must outlast the quiet period, or subscribing again would allow a push at once. */
+  #unsubscribe(quietUntilMs: number): void {
+    if (quietUntilMs <= Date.now()) {
+      this.#ctx.storage.kv.delete(SUBSCRIPTION_KEY)
+    } else if (this.#subscription !== undefined) {
       this.#store(UNSUBSCRIBED, quietUntilMs)
     }
   }
@@ -115,8 +115,12 @@ export class Pusher {
       return undefined
     }
 
-    const stored = this.#ctx.storage.kv.get<StoredSubscription>(SUBSCRIPTION_KEY)
+    const stored = this.#readRow()
     return stored?.endpoint === UNSUBSCRIBED.endpoint ? undefined : stored
+  }
+
+  #readRow(): StoredSubscription | undefined {
+    return this.#ctx.storage.kv.get<StoredSubscription>(SUBSCRIPTION_KEY)
   }
 
   #store({ endpoint, contact }: Subscription, quietUntilMs: number): void {

@@ -139,7 +139,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       isOwnerOffline: () => this.isOwnerOffline(),
     })
 
-    const access = {
+    const policy = {
       acceptsMail: () => this.acceptsMail(),
       accessRules: () => this.#ownerStore.access(),
     }
@@ -147,7 +147,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     // The health check's object has no owner and gets no mail, so an id of zeros will do.
     const ownerId = name?.ownerId ?? new Uint8Array(SIZES.hash)
     const proofs = new ProofVerifier(env, ownerId)
-    this.#batchReceiver = new BatchReceiver(access, proofs, paidPuts)
+    this.#batchReceiver = new BatchReceiver(policy, proofs, paidPuts)
   }
 
   // ---- creating and deleting the mailbox --------------------------------------------------------

@@ -191,12 +191,12 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     return stub
   }
 
-  const origin = {
+  const context = {
     audience: await proofOfWorkAudience(c),
     addressHash: await addressTag(c.req.raw, c.env),
     isBackend: isFromBackend(c),
   }
-  const result = await stub.put(c.get('bodyBytes'), origin, await getPayer(c))
+  const result = await stub.put(c.get('bodyBytes'), context, await getPayer(c))
 
   if (!result.ok) {
     const { reason, retryAfterMs } = result

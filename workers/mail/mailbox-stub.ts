@@ -27,7 +27,7 @@ export interface MailboxStub extends LeaseStub {
 
   // ---- envelopes (encrypted messages)
   /** Verifies a batch of envelopes, and stores as many of them as it can, in order. */
-  put(batch: Uint8Array, origin: PutContext, payer: Payer): Promise<BatchOutcome>
+  put(batch: Uint8Array, context: PutContext, payer: Payer): Promise<BatchOutcome>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
