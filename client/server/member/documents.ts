@@ -11,10 +11,10 @@ import {
   type JobInput,
   type JobResult,
 } from '../../../protocol/server/jobs.ts'
-import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
+import { type RoomDocumentLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
-import type { Session } from './session.ts'
+import type { BackendSession } from './session.ts'
 
 /** With the date `at`, this reads the document as it was then. */
 export async function readDocument(
@@ -74,7 +74,7 @@ export function undeleteDocument(
  * that only until someone edits the new one.
  */
 async function findDeletionState(
-  { documents }: Session,
+  { documents }: BackendSession,
   room: string,
 ): Promise<'live' | 'deleted' | 'erased'> {
   try {
@@ -100,7 +100,7 @@ export function deleteDocument(
 function withLog<Result>(
   context: JobContext,
   room: string,
-  work: (log: RoomLog) => Promise<Result>,
+  work: (log: RoomDocumentLog) => Promise<Result>,
 ): Promise<Result> {
   return context.withSession(({ documents }) => documents.use(room, work))
 }

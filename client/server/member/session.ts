@@ -9,7 +9,7 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
 import { getFeatureHost, nowMs, type Room, type Waypost } from '../../core/index.ts'
-import { openRoomLog, type RoomLog } from '../../documents/room-admin.ts'
+import { openRoomLog, type RoomDocumentLog } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
 import { type MailStatus, mail } from '../../mail/index.ts'
 import { backendSecret } from './backend-secret.ts'
@@ -31,14 +31,14 @@ const DOCUMENT_IDLE_MS = 5_000
 const MAIL_WAIT_MS = 20_000
 const MAIL_POLL_MS = 100
 
-export class Session {
+export class BackendSession {
   readonly waypost: Waypost
   readonly rooms: IdlePool<Room>
   /** The documents of rooms, by the name of the room. */
-  readonly documents: IdlePool<RoomLog>
+  readonly documents: IdlePool<RoomDocumentLog>
   #isClosed = false
 
-  static async open(host: BackendHost): Promise<Session> {
+  static async open(host: BackendHost): Promise<BackendSession> {
     const secret = await backendSecret(host)
     const waypost = await connectHosted({
       ...localNetwork(host.env),
@@ -49,7 +49,7 @@ export class Session {
       secret: () => secret,
     })
 
-    return new Session(waypost)
+    return new BackendSession(waypost)
   }
 
   private constructor(waypost: Waypost) {
@@ -64,7 +64,7 @@ export class Session {
       onCloseError: report.failure('leaving a room'),
     })
 
-    this.documents = new IdlePool<RoomLog>({
+    this.documents = new IdlePool<RoomDocumentLog>({
       idleMs: DOCUMENT_IDLE_MS,
       open: (room) => openRoomLog(waypost, room),
       isUsable: (log) => !log.hasEnded,
