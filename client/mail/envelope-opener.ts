@@ -80,7 +80,11 @@ export class EnvelopeOpener {
   }
 
   /** Updates what we know about the sender's device, and returns the envelope's part, if any. */
-  async #accept(decrypted: Decrypted, storedAtMs: number, changes: Changes): Promise<OpenedEnvelope> {
+  async #accept(
+    decrypted: Decrypted,
+    storedAtMs: number,
+    changes: Changes,
+  ): Promise<OpenedEnvelope> {
     const { host, state } = this.#context
     const from = peerIdText(decrypted.from)
     const device = findSendingDevice(decrypted)

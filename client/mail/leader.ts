@@ -11,14 +11,13 @@
 // All tabs, including this one, talk to the leader through `receive`, and hear from it through
 // `announce` (tab-messages.ts).
 
+import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import type { StoredInbox } from '../../protocol/mail/inbox/types.ts'
+import type { StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
 import type { FeatureHost, Storage } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
-import type { StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
-import type { StoredInbox } from '../../protocol/mail/inbox/types.ts'
-import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
-import type { UserLookups } from './user-lookups.ts'
 import { DeviceLinks } from './device-links.ts'
 import { DeviceLists } from './device-lists.ts'
 import { EnvelopeReader } from './envelope-reader.ts'
@@ -44,6 +43,7 @@ import {
 } from './storage.ts'
 import type { FromLeader, OutgoingMail, ToLeader, UnaddressedMail } from './tab-messages.ts'
 import { Unaddressed } from './unaddressed.ts'
+import type { UserLookups } from './user-lookups.ts'
 
 export interface LeaderOptions {
   readonly host: FeatureHost

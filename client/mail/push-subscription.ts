@@ -3,7 +3,12 @@
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { type EdgeAccess, type EdgeRequest, type FeatureHost, responseError } from '../core/index.ts'
+import {
+  type EdgeAccess,
+  type EdgeRequest,
+  type FeatureHost,
+  responseError,
+} from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
 
 const PUSH_ENDPOINT = 'push endpoint'

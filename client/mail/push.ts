@@ -16,7 +16,12 @@ import {
 } from '../core/index.ts'
 import { getEdges, hasFeature, missingFeatureError } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
-import { forgetSubscription, rememberSubscription, subscribeRequest, subscriptionPath } from './push-subscription.ts'
+import {
+  forgetSubscription,
+  rememberSubscription,
+  subscribeRequest,
+  subscriptionPath,
+} from './push-subscription.ts'
 
 /** A new device's mailbox exists only once mail has connected to it, so we wait up to 15 s. */
 const ATTEMPTS_MAX = 30

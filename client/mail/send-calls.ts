@@ -63,7 +63,9 @@ export class SendCalls {
     this.#context = context
     this.#receiptEvents = receiptEvents
     this.#lacksMailbox = lacksMailbox
-    this.#linkSends = new LinkSends(context.channels, receiptEvents, (input) => this.dispatch(input))
+    this.#linkSends = new LinkSends(context.channels, receiptEvents, (input) =>
+      this.dispatch(input),
+    )
 
     this.#machine = new RoutingMachine<Endpoint>({
       findEndpoint: (message) => findLoggedInEndpoint(context.channels, message),
@@ -312,6 +314,12 @@ export class SendCalls {
   }
 }
 
-function summarize({ id, to, userId, channel, data }: OutgoingMail | UnaddressedMail): MessageSummary {
+function summarize({
+  id,
+  to,
+  userId,
+  channel,
+  data,
+}: OutgoingMail | UnaddressedMail): MessageSummary {
   return { id, to, userId, channel, bytes: data.length }
 }
