@@ -314,12 +314,7 @@ export class SendCalls {
   }
 }
 
-function summarize({
-  id,
-  to,
-  userId,
-  channel,
-  data,
-}: OutgoingMail | UnaddressedMail): MessageSummary {
+function summarize(message: OutgoingMail | UnaddressedMail): MessageSummary {
+  const { id, to, userId, channel, data } = message
   return { id, to, userId, channel, bytes: data.length }
 }
