@@ -2,7 +2,7 @@
 // cryptography.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { type Signer, identityFromSeed } from '../../protocol/core/identity/keys.ts'
+import { identityFromSeed, type Signer } from '../../protocol/core/identity/keys.ts'
 import type { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { EncryptedLink, type RelayRoute } from './encrypted-link.ts'

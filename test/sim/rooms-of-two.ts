@@ -71,12 +71,7 @@ export class RoomsOfTwo {
   connection: EncryptedConnection | undefined
   #nextAddress = 1
 
-  constructor(
-    world: World,
-    network: Network,
-    suite: Suite,
-    identities: readonly [Signer, Signer],
-  ) {
+  constructor(world: World, network: Network, suite: Suite, identities: readonly [Signer, Signer]) {
     this.world = world
     this.network = network
     this.random = world.random('scenario')

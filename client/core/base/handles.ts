@@ -238,7 +238,11 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     this.setState('closed', error)
-    await Promise.all([resource.whenReleased, this.#pendingCallsEnded, closeDelays.get(this.signal)])
+    await Promise.all([
+      resource.whenReleased,
+      this.#pendingCallsEnded,
+      closeDelays.get(this.signal),
+    ])
   }
 }
 

@@ -30,7 +30,7 @@ export async function chooseSecret(
     return secretFromPage(session, pageSecret, { isReplacing })
   }
 
-  return replacement?.secret ?? secretFromServer(session, firstGrant)
+  return replacement?.getSecret ?? secretFromServer(session, firstGrant)
 }
 
 function secretFromServer(session: LoginSession, grant: LoginGrant | undefined): IdentitySecret {

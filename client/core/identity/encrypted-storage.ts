@@ -91,7 +91,8 @@ export async function encryptedStorage(
   return {
     processes: database.processes,
     get: (key) => readAfterCommits(() => readEntry(database, encryption, key)),
-    list: (folder, range) => readAfterCommits(() => readFolder(database, encryption, folder, range)),
+    list: (folder, range) =>
+      readAfterCommits(() => readFolder(database, encryption, folder, range)),
     commit: async (changes) => {
       await tryCommit(changes)
     },

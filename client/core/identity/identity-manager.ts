@@ -11,10 +11,7 @@ import { wipeSecrets } from '../../../protocol/core/identity/storage/identity-re
 import { watchIdentityEnd } from './announcements.ts'
 import { checkIdentityChoice } from './argument-checks.ts'
 import type { Database, Device } from './database.ts'
-import {
-  replaceIdentity,
-  type Successor,
-} from './identity-replacement.ts'
+import { replaceIdentity, type Successor } from './identity-replacement.ts'
 import { loadIdentity } from './load-identity.ts'
 import { openDevice } from './open-device.ts'
 import type { IdentityChoice, IdentityLifecycle, OpenIdentity } from './open-identity.ts'
@@ -81,7 +78,12 @@ function createLifecycle(
   { id, storage }: UnlockedIdentity,
 ): { lifecycle: IdentityLifecycle; release: (closeReason?: WaypostError) => Promise<void> } {
   // `ended` resolves if the identity is replaced or deleted, for example by another tab.
-  const { ended, stop: stopWatching } = watchIdentityEnd(location.device, database, location.name, id)
+  const { ended, stop: stopWatching } = watchIdentityEnd(
+    location.device,
+    database,
+    location.name,
+    id,
+  )
 
   const release = async (closeReason?: WaypostError) => {
     stopWatching()

@@ -5,7 +5,11 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { deriveSessionId, identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'
+import {
+  deriveSessionId,
+  identityFromSeed,
+  type Signer,
+} from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
 

@@ -19,7 +19,12 @@ import {
   wrapStorageErrors,
 } from './database.ts'
 import { decodeIdentity, encodeIdentity } from './identity-row.ts'
-import { type SqliteConnection, type Files, type SqliteConnectionClass, sqliteErrorCode } from './node-modules.ts'
+import {
+  type Files,
+  type SqliteConnection,
+  type SqliteConnectionClass,
+  sqliteErrorCode,
+} from './node-modules.ts'
 import { FileLocks, openFileSignal, watchCommits } from './sqlite-processes.ts'
 import type { Changes, LockOptions, Processes } from './storage.ts'
 
@@ -126,10 +131,7 @@ export class SqliteDatabase implements Database {
   }
 
   /** Resolves to false if the changes were refused, because the fencing token is outdated. */
-  async write(
-    changes: Changes,
-    fence?: Fence,
-  ): Promise<boolean> {
+  async write(changes: Changes, fence?: Fence): Promise<boolean> {
     const isAccepted = await this.#commit(changes, fence)
 
     this.#assertSameFile(await wrapStorageErrors('SQLite', () => this.#currentInode()))

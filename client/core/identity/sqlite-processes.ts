@@ -10,7 +10,12 @@ import { toHex } from '../../../protocol/core/base/encoding.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type Row, wrapStorageErrors } from './database.ts'
 import { escapeName } from './file-names.ts'
-import { type SqliteConnection, type Files, type SqliteConnectionClass, sqliteErrorCode } from './node-modules.ts'
+import {
+  type Files,
+  type SqliteConnection,
+  type SqliteConnectionClass,
+  sqliteErrorCode,
+} from './node-modules.ts'
 import type { LockOptions, ProcessSignal } from './storage.ts'
 
 /** How often a client checks for the commits and signals of others. The check reads no rows. */

@@ -10,6 +10,7 @@ import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import {
@@ -22,7 +23,6 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
 import { encryptedStorage } from './encrypted-storage.ts'
-import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import type { Storage } from './storage.ts'
 
 /** Where an identity is stored, and how to open it. */

@@ -11,7 +11,12 @@ import type { Database } from './database.ts'
 import { SECRET_LOCK, switchRootTentatively } from './identity-replacement.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import { isOutdated } from './root-history.ts'
-import { type IdentityLocation, storeIdentity, type UnlockedIdentity, unlock } from './stored-identity.ts'
+import {
+  type IdentityLocation,
+  storeIdentity,
+  type UnlockedIdentity,
+  unlock,
+} from './stored-identity.ts'
 
 /** Unlocks the stored identity, or creates one with a random key. */
 export async function unlockOrGenerate(

@@ -40,7 +40,10 @@ interface AbortSignalLike {
  * Waits for the promise, but rejects with the signal's reason if the signal is aborted first. The
  * work itself is not cancelled.
  */
-export function orAborted<Value>(promise: PromiseLike<Value>, signal: AbortSignalLike): Promise<Value> {
+export function orAborted<Value>(
+  promise: PromiseLike<Value>,
+  signal: AbortSignalLike,
+): Promise<Value> {
   const aborted = Promise.withResolvers<never>()
   const abort = () => aborted.reject(signal.reason)
 

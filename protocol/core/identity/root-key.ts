@@ -3,7 +3,7 @@
 
 import { utf8 } from '../base/bytes.ts'
 import { checkSize, SIZES, type Suite } from '../crypto/suite.ts'
-import { type Signer, identityFromSeed } from './keys.ts'
+import { identityFromSeed, type Signer } from './keys.ts'
 
 /** Derives the signing key of a persistent identity from its root seed. */
 export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')

@@ -3,7 +3,7 @@
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { type Signer, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import { identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'
 import { type Opened, openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import {
   type Bundle,

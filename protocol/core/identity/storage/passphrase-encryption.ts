@@ -46,11 +46,7 @@ export async function lockBox(
   const key = await suite.aead.key(keyBytes)
   const sealed = await key.seal(NONCE, associatedData, secret)
 
-  return new Writer(BOX_OVERHEAD_BYTES + secret.length)
-    .u32(rounds)
-    .bytes(salt)
-    .bytes(sealed)
-    .done()
+  return new Writer(BOX_OVERHEAD_BYTES + secret.length).u32(rounds).bytes(salt).bytes(sealed).done()
 }
 
 /**

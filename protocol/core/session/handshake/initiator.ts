@@ -7,7 +7,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
-import { type Signer, isKeyOf } from '../../identity/keys.ts'
+import { isKeyOf, type Signer } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { type Hello, makeHello, type SecretKey } from './hello.ts'
 import { boxKeys, type HandshakeSecrets, wipeRemainingKeys, ZERO_NONCE } from './key-schedule.ts'

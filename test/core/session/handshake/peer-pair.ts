@@ -2,7 +2,7 @@
 // them.
 
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
-import { type Signer, identityFromSeed } from '../../../../protocol/core/identity/keys.ts'
+import { identityFromSeed, type Signer } from '../../../../protocol/core/identity/keys.ts'
 import type {
   Binding,
   RelayBinding,
