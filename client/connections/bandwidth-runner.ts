@@ -15,15 +15,12 @@ export type BandwidthRequest = WithoutTicket<BandwidthInput>
 export type FrameEffect = Exclude<BandwidthEffect, { kind: 'grant' | 'refuse' }>
 
 export class BandwidthRunner {
-  /** Callers may query the machine, but send all inputs through this class. */
-  readonly machine: Bandwidth
   readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
   /** The callback of each request that has not been granted yet, by ticket. */
   readonly #waiting = new Map<number, (grantedBytes: number) => void>()
   #lastTicket = 0
 
   constructor(machine: Bandwidth, sendFrame: (effect: FrameEffect) => void) {
-    this.machine = machine
     this.#runner = new MachineRunner(machine, (effect) => {
       if (effect.kind === 'grant') {
         this.#grant(effect.ticket, effect.bytes)

@@ -5,7 +5,7 @@
 //
 // Peers are identified by their endpoint keys, which combine a peer id and a connection id.
 
-import type { Circuit as Route } from '../../protocol/connections/forwarder-table.ts'
+import type { CircuitRoute } from '../../protocol/connections/forwarder-table.ts'
 import {
   type CircuitFrame,
   encodeFrame,
@@ -25,7 +25,7 @@ export interface OpenCircuit {
    */
   readonly kind: 'room' | 'introduced'
   /** The forwarder, and the number of the request that opened the circuit. */
-  readonly route: Route
+  readonly route: CircuitRoute
   /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
 }
@@ -35,7 +35,7 @@ export class CircuitEnds {
   readonly #traffic: Traffic
   readonly #byPeer = new Map<string, OpenCircuit>()
   /** The requests that are being signed. Our packets must not overtake them. */
-  readonly #signing = new WeakMap<Route, Promise<void>>()
+  readonly #signing = new WeakMap<CircuitRoute, Promise<void>>()
 
   constructor(host: FeatureHost, traffic: Traffic) {
     this.#host = host
@@ -51,7 +51,7 @@ export class CircuitEnds {
    * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
    * peer is blocked, or if it was introduced and is already reachable.
    */
-  open(peer: string, route: Route, kind: OpenCircuit['kind']): OpenCircuit | undefined {
+  open(peer: string, route: CircuitRoute, kind: OpenCircuit['kind']): OpenCircuit | undefined {
     // The link hands us its encrypted packets (`relay`), which travel in `record` frames. It also
     // hands us the WebRTC signals with which it tries to connect directly.
     const send = async (content: 'relay' | 'signal', bytes: Uint8Array) => {

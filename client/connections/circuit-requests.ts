@@ -1,4 +1,4 @@
-// Signs and verifies the requests with which circuits.ts opens a *circuit*, which is a path between
+// Signs and verifies the requests with which a peer opens a *circuit*, which is a path between
 // two peers through a third peer, the forwarder. A request travels through the forwarder that it
 // names. If it were not signed, any peer could forge a request that names itself as the forwarder.
 // The receiver would then use that circuit, and the forwarder that was really chosen would appear
@@ -7,10 +7,10 @@
 // `from`, `to` and `forwarder` are endpoint keys, which each identify one connection of a peer.
 // Each request has a sequence number, so that the forwarder cannot replay an old one.
 
-import type { Circuit } from '../../protocol/connections/forwarder-table.ts'
+import type { CircuitRoute } from '../../protocol/connections/forwarder-table.ts'
 import {
   parseEndpointKey,
-  type RequestKind,
+  type CircuitRequestKind,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -32,13 +32,13 @@ export const REQUEST = t.record({
  */
 export async function signRequest(
   { self }: FeatureHost,
-  kind: RequestKind,
+  kind: CircuitRequestKind,
   to: string,
-  { forwarder, sequence }: Circuit,
+  route: CircuitRoute,
 ): Promise<Uint8Array> {
-  const signed = signedBytes(kind, toEndpointKey(self), to, { forwarder, sequence })
+  const signed = signedBytes(kind, toEndpointKey(self), to, route)
   const signature = await self.key.sign(CONTEXT, signed)
-  return t.encode(REQUEST, { number: sequence, publicKey: self.key.publicKey, signature })
+  return t.encode(REQUEST, { number: route.sequence, publicKey: self.key.publicKey, signature })
 }
 
 /**
@@ -47,7 +47,7 @@ export async function signRequest(
  */
 export async function verifyRequest(
   host: FeatureHost,
-  kind: RequestKind,
+  kind: CircuitRequestKind,
   from: string,
   forwarder: string,
   bytes: Uint8Array,
@@ -71,6 +71,6 @@ export async function verifyRequest(
   return isValid ? sequence : undefined
 }
 
-function signedBytes(kind: RequestKind, from: string, to: string, route: Circuit): Uint8Array {
+function signedBytes(kind: CircuitRequestKind, from: string, to: string, route: CircuitRoute): Uint8Array {
   return utf8(`${kind} ${from} ${route.forwarder} ${to} ${route.sequence}`)
 }

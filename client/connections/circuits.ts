@@ -10,16 +10,14 @@ import { ForwarderTable } from '../../protocol/connections/forwarder-table.ts'
 import {
   type CircuitFrame,
   type RelayFrame,
-  type RequestKind,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import { RequestGuard } from '../../protocol/connections/request-guard.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
 import { CircuitEnds, isDirect } from './circuit-ends.ts'
-import { verifyRequest } from './circuit-requests.ts'
 import { Forwarder } from './forwarder.ts'
+import { IncomingRequests } from './incoming-requests.ts'
 import { IntroducedCircuits } from './introduced-circuits.ts'
 import { RoomCircuits } from './room-circuits.ts'
 import type { Traffic } from './traffic.ts'
@@ -34,14 +32,11 @@ export class Circuits {
   readonly #isHeld: (peer: string) => boolean
   /** Records the offers and requests of room members, and chooses the forwarders in rooms. */
   readonly #table: ForwarderTable
-  /** Limits the rate of requests, and detects replayed ones. */
-  readonly #guard = new RequestGuard()
   /** Our ends of the open circuits of both kinds. There is at most one for each peer. */
   readonly #ends: CircuitEnds
   /** Forwards for other peers, when we are the middle of their circuit. */
   readonly #ownForwarder: Forwarder
-  /** The requests that are being verified, by forwarder and peer. */
-  readonly #verifying = new Map<string, Promise<void>>()
+  readonly #requests: IncomingRequests
 
   constructor(
     host: FeatureHost,
@@ -49,9 +44,10 @@ export class Circuits {
     traffic: Traffic,
     isHeld: (peer: string) => boolean,
   ) {
+    const isNeighbour = (peer: string) => this.#isNeighbour(peer)
     const table = new ForwarderTable(toEndpointKey(host.self), settings)
     const ends = new CircuitEnds(host, traffic)
-    const ownForwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
+    const ownForwarder = new Forwarder(host, settings, traffic, isNeighbour)
 
     this.#host = host
     this.#isHeld = isHeld
@@ -60,6 +56,7 @@ export class Circuits {
     this.#ownForwarder = ownForwarder
     this.introduced = new IntroducedCircuits(host, ends)
     this.inRooms = new RoomCircuits({ host, settings, ends, table, ownForwarder })
+    this.#requests = new IncomingRequests(host, table, this.introduced, isNeighbour)
   }
 
   get size(): number {
@@ -89,11 +86,11 @@ export class Circuits {
     const { content, peer } = frame
 
     // Packets may follow a request at once. They wait until it has been verified and accepted.
-    const earlierRequest = this.#verifying.get(forwarder + peer)
-    if (earlierRequest !== undefined) {
-      void earlierRequest.then(() => this.#receiveThrough(forwarder, frame))
+    const verification = this.#requests.findVerification(forwarder, peer)
+    if (verification !== undefined) {
+      void verification.then(() => this.#receiveThrough(forwarder, frame))
     } else if (content === 'roomRequest' || content === 'overlayRequest') {
-      this.#receiveRequest(content, forwarder, frame)
+      this.#requests.receive(content, forwarder, frame)
     } else {
       this.#deliver(forwarder, frame)
     }
@@ -119,56 +116,6 @@ export class Circuits {
     } else {
       // This leaves a room's circuit open. Its ends test it regularly, and notice if it has failed.
       this.introduced.close(peer)
-    }
-  }
-
-  #receiveRequest(kind: RequestKind, forwarder: string, { peer, bytes }: CircuitFrame): void {
-    if (!this.#mayRequest(kind, forwarder, peer)) {
-      return this.#host.report.dropped('unexpected')
-    }
-
-    if (!this.#guard.chargeRequest(kind, forwarder, peer, nowMs())) {
-      return this.#host.report.dropped('rate-limited')
-    }
-
-    const pair = forwarder + peer
-    const verifying = this.#verifyAndAccept(kind, forwarder, peer, bytes)
-      .catch(this.#host.report.failure('accepting a circuit'))
-      .finally(() => this.#verifying.delete(pair))
-    this.#verifying.set(pair, verifying)
-  }
-
-  #mayRequest(kind: RequestKind, forwarder: string, peer: string): boolean {
-    if (kind === 'roomRequest') {
-      return this.#table.mayRequest(forwarder, peer)
-    }
-
-    return this.#isNeighbour(forwarder) && this.introduced.hasRoomFor(forwarder)
-  }
-
-  async #verifyAndAccept(
-    kind: RequestKind,
-    forwarder: string,
-    peer: string,
-    bytes: Uint8Array,
-  ): Promise<void> {
-    // A peer numbers its requests, so that we can recognize one that a forwarder has replayed.
-    const sequence = await verifyRequest(this.#host, kind, peer, forwarder, bytes)
-    if (sequence === undefined) {
-      return this.#host.report.dropped('malformed')
-    }
-
-    // Links and rooms may have changed during the verification.
-    if (this.#host.signal.aborted || !this.#mayRequest(kind, forwarder, peer)) {
-      return
-    }
-
-    if (kind === 'roomRequest') {
-      this.#table.recordRequest(forwarder, peer, sequence) // The next tick opens the circuit.
-    } else if (this.#guard.acceptOverlayRequest(peer, sequence)) {
-      this.introduced.accept(peer, { forwarder, sequence })
-    } else {
-      this.#host.report.dropped('replayed')
     }
   }
 

@@ -5,12 +5,12 @@
 // writes. One byte of flags and an optional placement follow, which the member writes itself. A
 // *placement* is its network coordinate and its load as a hub.
 
-import { placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
+import { type Placement, placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { OverlayMember } from '../../protocol/connections/topology/types.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import { isOwnEntry, ORIGIN_BYTES, type Origin, readOrigin } from '../../protocol/core/room/origin.ts'
 import {
   type Endpoint,
   type FeatureHost,
@@ -21,9 +21,15 @@ import {
 } from '../core/index.ts'
 
 /** What a peer says about itself in the roster. */
-export type Traits = Pick<OverlayMember, 'isForwarder' | 'isReachable' | 'isServer' | 'placement'>
+export interface Traits {
+  /** True if it forwards messages for others. */
+  readonly isForwarder: boolean
+  /** False behind a NAT that most peers cannot traverse. */
+  readonly isReachable: boolean
+  readonly isServer: boolean
+  readonly placement: Placement | undefined
+}
 
-type Origin = NonNullable<ReturnType<typeof readOrigin>>
 type GroupState = 'joining' | 'joined' | 'interrupted' | 'closed'
 
 interface GroupOptions {

@@ -54,7 +54,7 @@ export class Groups {
   }
 
   /** Joins the home group. The temporary one is only remembered, until `joinTemporary`. */
-  set(home: string, temporary: string | undefined): void {
+  setGroups(home: string, temporary: string | undefined): void {
     checkGroupName(home)
 
     // Untyped callers may pass null for no temporary group.

@@ -3,7 +3,7 @@
 // forward their packets until they have connected directly. This file opens and closes our ends of
 // those paths, which are called *circuits*. Peers are identified by their endpoint keys.
 
-import type { Circuit } from '../../protocol/connections/forwarder-table.ts'
+import type { CircuitRoute } from '../../protocol/connections/forwarder-table.ts'
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
@@ -48,7 +48,7 @@ export class IntroducedCircuits {
   /**
    * Opens our end of the circuit that a peer has asked for, in a request that has been verified.
    */
-  accept(peer: string, route: Circuit): void {
+  accept(peer: string, route: CircuitRoute): void {
     if (!this.#ends.byPeer.has(peer)) {
       this.#openEnd(peer, route)
     }
@@ -71,7 +71,7 @@ export class IntroducedCircuits {
     }
   }
 
-  #openEnd(peer: string, route: Circuit): OpenCircuit | undefined {
+  #openEnd(peer: string, route: CircuitRoute): OpenCircuit | undefined {
     const circuit = this.#ends.open(peer, route, 'introduced')
     const link = getLinks(this.#host).find(parseEndpointKey(peer))
     if (circuit !== undefined && link !== undefined) {

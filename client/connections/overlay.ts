@@ -16,6 +16,7 @@ import {
 } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import type { LinkState } from '../../protocol/connections/manager/types.ts'
+import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type {
   Conduct,
@@ -25,12 +26,14 @@ import type {
 } from '../../protocol/connections/topology/types.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
-import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type { Holder } from './holder.ts'
+import type { IntroducedCircuits } from './introduced-circuits.ts'
 import { OverlayNeighbours } from './overlay-neighbours.ts'
+import type { Traffic } from './traffic.ts'
 import type { Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
 /**
@@ -47,7 +50,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
    * client, so a weak hash is enough.
    */
   readonly #id: number
-  readonly #connections: Connections
+  readonly #host: FeatureHost
+  readonly #settings: ConnectionSettings
+  readonly #traffic: Traffic
+  /** Our paths to the peers that a neighbour has introduced. */
+  readonly #introducedCircuits: IntroducedCircuits
   readonly #groups: Groups
   /** Keeps the links to our neighbours open in the connection pool. */
   readonly #holder: Holder
@@ -58,7 +65,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #leaving = new AbortController()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
-    const { host, settings, pool } = connections
+    const { host, settings, traffic, circuits, pool } = connections
     host.signal.throwIfAborted()
     this.#name = name
     this.#id = hash(name)
@@ -67,8 +74,12 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     }
 
+    this.#host = host
+    this.#settings = settings
+    this.#traffic = traffic
+    this.#introducedCircuits = circuits.introduced
+
     // None of these parts calls back before the constructor has returned.
-    this.#connections = connections
     this.#neighbours = new OverlayNeighbours(listener, settings)
     this.#groups = new Groups(host, settings, (input) => this.#onGroupInput(input))
     this.#machine = this.#createMachine()
@@ -78,27 +89,25 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       leastUseful: (endpoints) => this.#chooseLinkToClose(endpoints),
     })
 
+    connections.addOverlay(this.#id, this, this.#leaving.signal)
     this.#listenUntilLeft()
   }
 
   #createMachine(): Topology {
-    const { host, settings } = this.#connections
-
     // Our location (`cell`) and internet provider (`network`) are 0, which means unknown, until a
     // group's member list reports them.
-    const self = { peer: toEndpointKey(host.self), cell: 0, network: 0, joinedAtMs: nowMs() }
+    const self = { peer: toEndpointKey(this.#host.self), cell: 0, network: 0, joinedAtMs: nowMs() }
     return new Topology({
       self: { ...self, ...this.#groups.traits },
       random: Math.random,
-      settings,
-      getRoundTripMs: (key) => getLinks(host).find(parseEndpointKey(key))?.roundTripMs,
+      settings: this.#settings,
+      getRoundTripMs: (key) => getLinks(this.#host).find(parseEndpointKey(key))?.roundTripMs,
     })
   }
 
   #listenUntilLeft(): void {
     const { signal } = this.#leaving
-    this.#connections.addOverlay(this.#id, this, signal)
-    this.#connections.host.signal.addEventListener('abort', () => this.leave(), { signal })
+    this.#host.signal.addEventListener('abort', () => this.leave(), { signal })
 
     // A hidden tab stops forwarding for others, which its group needs to know.
     const publishTraits = () => this.#groups.publishTraits()
@@ -110,7 +119,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   /** We stay in `home`, and visit `temporary` whenever the machine needs random neighbours. */
   setGroups(home: string, temporary?: string): void {
     if (!this.#leaving.signal.aborted) {
-      this.#groups.set(home, temporary)
+      this.#groups.setGroups(home, temporary)
     }
   }
 
@@ -132,10 +141,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   get compressFromBytes(): number {
-    const { traffic, settings } = this.#connections
     const isSlow =
-      settings.uploadKbps < SLOW_KBPS ||
-      this.neighbours.some((endpoint) => traffic.getSendPolicy(endpoint).isSlow)
+      this.#settings.uploadKbps < SLOW_KBPS ||
+      this.neighbours.some((endpoint) => this.#traffic.getSendPolicy(endpoint).isSlow)
 
     return isSlow ? SLOW_COMPRESS_MIN_BYTES : COMPRESS_MIN_BYTES
   }
@@ -167,7 +175,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     // A message that is too large for a datagram is sent reliably.
     const reliable = options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX
     const frame = { kind: 'data', overlay: this.#id, bytes } as const
-    return this.#connections.traffic.send(to, frame, { ...options, reliable })
+    return this.#traffic.send(to, frame, { ...options, reliable })
   }
 
   report(neighbour: Endpoint, conduct: Conduct): void {
@@ -199,10 +207,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   receive(from: Endpoint, frame: OverlayFrame): void {
-    const { host, circuits } = this.#connections
     const endpointKey = toEndpointKey(from)
     if (!this.#neighbours.admitFrame(endpointKey)) {
-      return host.report.dropped('rate-limited')
+      return this.#host.report.dropped('rate-limited')
     }
 
     // Topology messages may come from peers that are not neighbours yet. The machine needs the
@@ -213,20 +220,20 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         peer: endpointKey,
         message: frame.message,
         member: this.#groups.member(endpointKey),
-        through: circuits.introduced.findIntroducer(from),
+        introducer: this.#introducedCircuits.findIntroducer(from),
       })
     }
 
     const isFromNeighbour = this.#neighbours.deliver(endpointKey, frame.bytes)
     if (!isFromNeighbour) {
-      host.report.dropped('unknown-peer')
+      this.#host.report.dropped('unknown-peer')
     }
   }
 
   #onGroupInput(input: TopologyInput): void {
     // Once the edge is back, it carries our packets better than an introducer does.
     if (input.kind === 'edge' && !input.isOffline) {
-      this.#connections.circuits.introduced.closeAll()
+      this.#introducedCircuits.closeAll()
     }
 
     this.#runner.dispatch(input)
@@ -257,7 +264,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       kind: 'link',
       peer: endpointKey,
       state,
-      roundTripMs: getLinks(this.#connections.host).find(endpoint)?.roundTripMs,
+      roundTripMs: getLinks(this.#host).find(endpoint)?.roundTripMs,
     })
   }
 
@@ -275,7 +282,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         return this.#groups.publishPlacement(effect.placement)
 
       case 'hold':
-        return this.#hold(effect.peer, effect.through)
+        return this.#hold(effect.peer, effect.introducer)
 
       case 'release':
         return this.#holder.release(parseEndpointKey(effect.peer))
@@ -300,13 +307,13 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       if (introducer === undefined) {
         this.#groups.connect(endpoint)
       } else {
-        this.#connections.circuits.introduced.open(endpointKey, introducer)
+        this.#introducedCircuits.open(endpointKey, introducer)
       }
     })
   }
 
   #sendTopologyMessage(endpointKey: string, message: TopologyMessage): void {
     const frame = { kind: 'topology', overlay: this.#id, message } as const
-    void this.#connections.traffic.sendNow(parseEndpointKey(endpointKey), frame)
+    void this.#traffic.sendNow(parseEndpointKey(endpointKey), frame)
   }
 }

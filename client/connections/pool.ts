@@ -26,10 +26,15 @@ import type { Circuits } from './circuits.ts'
 import type { Holder, HolderListener } from './holder.ts'
 import type { Traffic } from './traffic.ts'
 
+interface Hold {
+  /** Called before each attempt, for rooms whose members connect only on request. */
+  readonly requestConnection: (() => void) | undefined
+}
+
 interface HolderState {
   readonly listener: HolderListener
-  /** The held links, by endpoint key. In some rooms, a connection has to be requested first. */
-  readonly links: Map<string, { readonly requestConnection: (() => void) | undefined }>
+  /** The held links, by endpoint key. */
+  readonly links: Map<string, Hold>
 }
 
 export class Pool {
@@ -89,7 +94,7 @@ export class Pool {
   /** Creates a holder. The machine knows it by an id, and its listener is told of each change. */
   createHolder(listener: HolderListener): Holder {
     const holderId = String(++this.#lastHolderId)
-    const links: HolderState['links'] = new Map()
+    const links = new Map<string, Hold>()
     const machine = this.#machine
     this.#holders.set(holderId, { listener, links })
 

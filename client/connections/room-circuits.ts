@@ -17,64 +17,68 @@ import type { CircuitEnds, OpenCircuit } from './circuit-ends.ts'
 import type { Forwarder } from './forwarder.ts'
 import { describeRoomMembers } from './room-members.ts'
 
-interface RoomCircuitParts {
+interface RoomCircuitsOptions {
   readonly host: FeatureHost
   readonly settings: ConnectionSettings
   readonly ends: CircuitEnds
   readonly table: ForwarderTable
-  /** Forwards for other members, and offers them that service on each tick. */
   readonly ownForwarder: Forwarder
 }
 
 export class RoomCircuits {
-  readonly #parts: RoomCircuitParts
+  readonly #host: FeatureHost
+  readonly #settings: ConnectionSettings
+  readonly #ends: CircuitEnds
+  readonly #table: ForwarderTable
+  /** Forwards for other members, and offers them that service on each tick. */
+  readonly #ownForwarder: Forwarder
   #timer: ReturnType<typeof setInterval> | undefined
 
-  constructor(parts: RoomCircuitParts) {
-    this.#parts = parts
-    parts.host.signal.addEventListener('abort', () => clearInterval(this.#timer))
+  constructor({ host, settings, ends, table, ownForwarder }: RoomCircuitsOptions) {
+    this.#host = host
+    this.#settings = settings
+    this.#ends = ends
+    this.#table = table
+    this.#ownForwarder = ownForwarder
+    host.signal.addEventListener('abort', () => clearInterval(this.#timer))
   }
 
   /** The chosen routes, as they appear in the client's status. */
   get status() {
-    const { table } = this.#parts
-    return [...table.circuits].map(([peer, { forwarder }]) => {
-      const reputation = table.getReputation(forwarder)
+    return [...table.chosenRoutes].map(([peer, { forwarder }]) => {
+      const reputation = this.#table.getReputation(forwarder)
       return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(forwarder).id, reputation }
     })
   }
 
   /** Starts the ticks once the application has turned on `roomRelays`. */
   async onSettingsChanged(): Promise<void> {
-    const { host, settings, table } = this.#parts
-    if (settings.roomRelays === 'off' || host.signal.aborted) {
+    if (this.#settings.roomRelays === 'off' || this.#host.signal.aborted) {
       return
     }
 
     this.#timer ??= setInterval(() => this.#tick(), CIRCUIT_TICK_MS)
-    const info = await host.edge.info()
-    table.setRegion(REGIONS.find((region) => region === info?.region))
+    const info = await this.#host.edge.info()
+    this.#table.setRegion(REGIONS.find((region) => region === info?.region))
   }
 
   #tick(): void {
-    const { host, settings, table, ownForwarder } = this.#parts
-    const members = describeRoomMembers(host, settings)
+    const members = describeRoomMembers(this.#host, this.#settings)
 
-    table.tick(members, nowMs(), Math.random)
-    ownForwarder.offer(members.keys(), table)
+    this.#table.tick(members, nowMs(), Math.random)
+    this.#ownForwarder.offer(members.keys(), this.#table)
     this.#closeUnchosen(members)
     this.#openAndProbeChosen()
   }
 
   /** Closes the circuits whose route the table has given up or replaced. */
   #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
-    const { ends, table } = this.#parts
-    for (const [peer, { kind, route }] of ends.byPeer) {
-      const chosenRoute = table.circuits.get(peer)
+    for (const [peer, { kind, route }] of this.#ends.byPeer) {
+      const chosenRoute = this.#table.chosenRoutes.get(peer)
 
-      // A neighbour can also set up a circuit, by introducing a peer (introduced-circuits.ts). We
-      // leave that open only while the table has no route, or the neighbour could force itself on
-      // us as the forwarder.
+      // A neighbour can also set up a circuit, by introducing a peer (introduced-circuits.ts). Such
+      // a circuit stays open only while the table has no route. Otherwise the neighbour could force
+      // itself on us as the forwarder.
       if (kind === 'introduced' && chosenRoute === undefined) {
         continue
       }
@@ -82,28 +86,26 @@ export class RoomCircuits {
       // The table keeps the same route object for as long as it stands by that choice.
       if (chosenRoute !== route) {
         // If the edge cannot reach the peer either (`isCutOff`), the link restarts its handshake.
-        ends.close(peer, { isCutOff: members.get(peer)?.isCutOff })
+        this.#ends.close(peer, { isCutOff: members.get(peer)?.isCutOff })
       }
     }
   }
 
   #openAndProbeChosen(): void {
-    const { host, ends, table } = this.#parts
-    for (const [peer, route] of table.circuits) {
-      const alreadyOpen = ends.byPeer.get(peer)
-      const circuit = alreadyOpen ?? ends.open(peer, route, 'room')
+    for (const [peer, route] of this.#table.chosenRoutes) {
+      const alreadyOpen = this.#ends.byPeer.get(peer)
+      const circuit = alreadyOpen ?? this.#ends.open(peer, route, 'room')
       if (circuit === undefined) {
         continue // The peer is blocked, or our link to it is gone.
       }
 
-      // The table sets `probedAtMs` when we send a probe, and clears it when the answer arrives.
       const isProbeUnanswered = route.probedAtMs !== undefined
 
       // Only one of the two ends chooses the forwarder. It asks the other to open the circuit, and
       // repeats that for as long as a probe is unanswered.
       const needsRequest = alreadyOpen === undefined || isProbeUnanswered
-      if (needsRequest && isChooser(toEndpointKey(host.self), peer)) {
-        ends.sendRequest(peer, circuit)
+      if (needsRequest && isChooser(toEndpointKey(this.#host.self), peer)) {
+        this.#ends.sendRequest(peer, circuit)
       }
 
       if (!isProbeUnanswered) {
@@ -117,19 +119,18 @@ export class RoomCircuits {
    * here, because the forwarder table notices that the probe stays unanswered.
    */
   async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
-    const { ends, table } = this.#parts
     const { route, end } = circuit
-    table.recordProbeSent(route, nowMs())
+    this.#table.recordProbeSent(route, nowMs())
 
-    const isAnswered = await ends.sendOverLink(peer, { kind: 'probe' })
+    const isAnswered = await this.#ends.sendOverLink(peer, { kind: 'probe' })
 
     // If the circuit was replaced while we waited, the answer may have come through its
     // replacement, and says nothing about this one.
-    if (isAnswered && ends.byPeer.get(peer) === circuit) {
-      table.recordProbeAnswer(route)
+    if (isAnswered && this.#ends.byPeer.get(peer) === circuit) {
+      this.#table.recordProbeAnswer(route)
 
       // If messages stop getting through later on, the next tick replaces the circuit.
-      const onStall = () => table.recordStall(route)
+      const onStall = () => this.#table.recordStall(route)
       end.confirm(onStall)
     }
   }

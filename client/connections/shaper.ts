@@ -4,6 +4,7 @@
 // Each kind of traffic has a *share* of the bandwidth, such as `live` or `bulk`. A link splits each
 // reliable message into fragments, and queues them in one of its *lanes*.
 
+import type { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import { toEndpointKey } from '../../protocol/connections/frames.ts'
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -46,15 +47,18 @@ interface LaneCredit {
 }
 
 export class Shaper implements StreamShaper {
-  readonly #bandwidth: BandwidthRunner
+  /** Tells us whether any limit applies. All inputs go through the runner. */
+  readonly #machine: Bandwidth
+  readonly #runner: BandwidthRunner
   /** Aborted when the client closes. It has only a second left then, so nothing is limited. */
   readonly #closing: AbortSignal
   readonly #credits = new WeakMap<Endpoint, Record<string, LaneCredit>>()
   /** When a stream with the share `live` last asked to send. */
   #liveStreamAtMs = 0
 
-  constructor(bandwidth: BandwidthRunner, closing: AbortSignal) {
-    this.#bandwidth = bandwidth
+  constructor(machine: Bandwidth, runner: BandwidthRunner, closing: AbortSignal) {
+    this.#machine = machine
+    this.#runner = runner
     this.#closing = closing
   }
 
@@ -73,16 +77,15 @@ export class Shaper implements StreamShaper {
     // The number of the application's messages per second is limited too. The first request for
     // bytes pays for that.
     let owesMessageCharge = lane === MESSAGE_LANE
-    const { machine } = this.#bandwidth
     if (
       share === 'exempt' ||
-      !machine.isMessageLimited(peer, { startsAppMessage: owesMessageCharge })
+      !this.#machine.isMessageLimited(peer, { startsAppMessage: owesMessageCharge })
     ) {
       return undefined
     }
 
     const request = { kind: 'fragment', peer, share, priority } as const
-    const credit = this.#getCredit(link, lane)
+    const credit = this.#getOrAddCredit(link, lane)
 
     return (bytes) => {
       if (credit.bytes < bytes && !credit.isAwaitingGrant && !this.#closing.aborted) {
@@ -100,7 +103,7 @@ export class Shaper implements StreamShaper {
     }
   }
 
-  #getCredit(link: Endpoint, lane: string): LaneCredit {
+  #getOrAddCredit(link: Endpoint, lane: string): LaneCredit {
     const credits = this.#credits.get(link) ?? {}
     this.#credits.set(link, credits)
     credits[lane] ??= { bytes: 0, isAwaitingGrant: false }
@@ -111,7 +114,7 @@ export class Shaper implements StreamShaper {
   /** Asks for more credit. The grant wakes the link, which then calls its gate again. */
   #topUp(credit: LaneCredit, link: GatedLink, request: BandwidthRequest): void {
     credit.isAwaitingGrant = true
-    this.#bandwidth.request(request, (grantedBytes) => {
+    this.#runner.request(request, (grantedBytes) => {
       credit.bytes += grantedBytes
       credit.isAwaitingGrant = false
       link.wake()
@@ -120,10 +123,9 @@ export class Shaper implements StreamShaper {
 
   /** Resolves when a frame may be sent to the edge. A broadcast is only delayed, never refused. */
   waitToBroadcast(bytes: number): Promise<unknown> | undefined {
-    const { machine } = this.#bandwidth
     if (
       this.#closing.aborted ||
-      !machine.isMessageLimited(EDGE_PEER, { startsAppMessage: false })
+      !this.#machine.isMessageLimited(EDGE_PEER, { startsAppMessage: false })
     ) {
       return undefined
     }
@@ -138,13 +140,13 @@ export class Shaper implements StreamShaper {
       forOthers: false,
     } as const
 
-    return new Promise((resolve) => this.#bandwidth.request(request, resolve))
+    return new Promise((resolve) => this.#runner.request(request, resolve))
   }
 
   /** Counts a message from the peer towards our download limit. */
   countMessage(from: Endpoint, bytes: number): void {
-    if (this.#bandwidth.machine.isDownloadLimited) {
-      this.#bandwidth.dispatch({ kind: 'messageReceived', peer: toEndpointKey(from), bytes })
+    if (this.#machine.isDownloadLimited) {
+      this.#runner.dispatch({ kind: 'messageReceived', peer: toEndpointKey(from), bytes })
     }
   }
 
@@ -157,12 +159,12 @@ export class Shaper implements StreamShaper {
     }
 
     const peer = toEndpointKey(to)
-    if (this.#closing.aborted || !this.#bandwidth.machine.isStreamLimited(peer, share, nowMs())) {
+    if (this.#closing.aborted || !this.#machine.isStreamLimited(peer, share, nowMs())) {
       return undefined
     }
 
     const request = { kind: 'stream', peer, bytes, share, priority: 'normal' } as const
-    return new Promise((resolve) => this.#bandwidth.request(request, resolve))
+    return new Promise((resolve) => this.#runner.request(request, resolve))
   }
 
   /**
@@ -172,9 +174,9 @@ export class Shaper implements StreamShaper {
   countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void {
     const peer = toEndpointKey(endpoint)
     if (direction === 'sent') {
-      this.#bandwidth.dispatch({ kind: 'streamDataAcknowledged', peer, bytes })
+      this.#runner.dispatch({ kind: 'streamDataAcknowledged', peer, bytes })
     } else {
-      this.#bandwidth.dispatch({ kind: 'streamDataReceived', peer })
+      this.#runner.dispatch({ kind: 'streamDataReceived', peer })
     }
   }
 }

@@ -38,7 +38,7 @@ export class Traffic {
       getRoundTripMs: (peer) => getLinks(host).find(parseEndpointKey(peer))?.roundTripMs,
     })
     this.#runner = new BandwidthRunner(this.#machine, (effect) => this.#sendForMachine(effect))
-    this.shaper = new Shaper(this.#runner, host.signal)
+    this.shaper = new Shaper(this.#machine, this.#runner, host.signal)
 
     getLinks(host).onChange((endpoint) => {
       const hasEnded = getLinks(host).find(endpoint) === undefined

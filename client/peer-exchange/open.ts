@@ -53,7 +53,7 @@ export function open(waypost: Waypost): void {
   extendDht(waypost, {
     async findPeers(limit, signal) {
       const exchange = await start()
-      return exchange.peers(limit, signal)
+      return exchange.findPeers(limit, signal)
     },
   })
 }

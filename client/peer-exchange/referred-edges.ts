@@ -18,7 +18,7 @@ const STORAGE_KEY = 'referred edges'
  * Normalizes the URL of a recommended edge. Returns undefined if it is invalid, or if it uses HTTP
  * while the current edge uses HTTPS.
  */
-export function referredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
+export function normalizeReferredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
   const requiresHttps = edge.url.protocol === 'https:'
   return normalizeEdgeUrl(text, requiresHttps)
 }
@@ -47,7 +47,7 @@ export async function readReferredEdges(
 function parseReferredEdge(host: FeatureHost, entry: unknown): ReferredEdge | undefined {
   const fields = (entry ?? {}) as Record<string, unknown>
   const { referrers, referredAtMs } = fields
-  const url = referredUrl(host, fields.url)
+  const url = normalizeReferredUrl(host, fields.url)
   const hasReferrers =
     Array.isArray(referrers) && referrers.every((referrer) => typeof referrer === 'string')
   if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') {
@@ -61,7 +61,7 @@ function parseReferredEdge(host: FeatureHost, entry: unknown): ReferredEdge | un
  * Offers the edges to failover and stores them, unless this client must not use the edges of third
  * parties.
  */
-export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
+export function offerAndSaveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
   const isAllowed = getEdges(host).recommend(rankReferredEdges(edges, host.self.network))
   if (!isAllowed) {
     return

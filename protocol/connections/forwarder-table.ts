@@ -8,7 +8,7 @@
 // circuit works.
 //
 // The host (client/connections/room-circuits.ts) calls `tick` every second, and opens and closes
-// paths to match `circuits`. All members are identified by their endpoint keys (`toEndpointKey`).
+// circuits to match `chosenRoutes`. Members are identified by their endpoint keys.
 //
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
@@ -20,7 +20,7 @@ import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { ForwarderRanking, type ForwardingPath } from './forwarder-ranking.ts'
-import { OFFERED_ROUTES_MAX, type RelayOffer as Offer } from './frames.ts'
+import { OFFERED_ROUTES_MAX, type RelayOffer } from './frames.ts'
 import type { ConnectionSettings } from './settings.ts'
 
 /** The interval between offers, and between probes. */
@@ -44,8 +44,8 @@ export interface RoomMember extends LinkQuality {
   readonly directMs: number | undefined
 }
 
-/** One circuit, and the signs from which `tick` detects its failure. Only the table changes it. */
-export interface Circuit {
+/** How one circuit runs, and the signs from which `tick` detects its failure. */
+export interface CircuitRoute {
   readonly forwarder: string
   /**
    * The number of the request. The chooser increases it for each new circuit, so that a forwarder
@@ -62,15 +62,15 @@ export interface Circuit {
 }
 
 /** A member that a forwarder can reach, with the round trip and the rate of that second hop. */
-type OfferedRoute = Offer['routes'][number]
+type OfferedRoute = RelayOffer['routes'][number]
 
 export class ForwarderTable {
-  /** The circuits that should be open, keyed by the peer at the other end. */
-  readonly circuits = new Map<string, Circuit>()
+  /** The route of each circuit that should be open, keyed by the peer at the other end. */
+  readonly chosenRoutes = new Map<string, CircuitRoute>()
   readonly #self: string
   readonly #settings: ConnectionSettings
   /** The latest offer of each forwarder. */
-  readonly #offers = new Map<string, Offer & { readonly atMs: number }>()
+  readonly #offers = new Map<string, RelayOffer & { readonly atMs: number }>()
   readonly #ranking = new ForwarderRanking()
   /** For each peer, the lowest request number that we still accept. */
   readonly #sequenceMin = new BoundedMap<string, number>(PEERS_MAX)
@@ -123,7 +123,7 @@ export class ForwarderTable {
   }
 
   /** Records a forwarder's offer. Only a member with a direct link to us can be our forwarder. */
-  recordOffer(forwarder: string, offer: Offer, nowMs: number): void {
+  recordOffer(forwarder: string, offer: RelayOffer, nowMs: number): void {
     if (this.#isDirect(forwarder)) {
       this.#offers.set(forwarder, { ...offer, atMs: nowMs })
     }
@@ -158,25 +158,25 @@ export class ForwarderTable {
     this.#sequenceMin.set(peer, sequence)
 
     // A repeated request leaves the circuit as it is, so that its probe keeps running.
-    if (this.circuits.get(peer)?.sequence !== sequence) {
-      this.circuits.set(peer, { forwarder, sequence })
+    if (this.chosenRoutes.get(peer)?.sequence !== sequence) {
+      this.chosenRoutes.set(peer, { forwarder, sequence })
     }
   }
 
   // ---- choosing and monitoring circuits ---------------------------------------------------------
 
-  recordProbeSent(circuit: Circuit, nowMs: number): void {
-    circuit.probedAtMs = nowMs
+  recordProbeSent(route: CircuitRoute, nowMs: number): void {
+    route.probedAtMs = nowMs
   }
 
-  recordProbeAnswer(circuit: Circuit): void {
-    this.#ranking.recordSuccess(circuit.forwarder)
-    circuit.probedAtMs = undefined
+  recordProbeAnswer(route: CircuitRoute): void {
+    this.#ranking.recordSuccess(route.forwarder)
+    route.probedAtMs = undefined
   }
 
   /** Records that a message did not get through. The next tick replaces the circuit. */
-  recordStall(circuit: Circuit): void {
-    circuit.isStalled = true
+  recordStall(route: CircuitRoute): void {
+    route.isStalled = true
   }
 
   /**
@@ -192,12 +192,12 @@ export class ForwarderTable {
       }
     }
 
-    for (const [peer, circuit] of this.circuits) {
+    for (const [peer, route] of this.chosenRoutes) {
       if (!needsForwarder(members.get(peer))) {
-        this.circuits.delete(peer)
-      } else if (this.#hasFailed(circuit, nowMs)) {
-        this.#recordFailure(peer, circuit, nowMs)
-        this.circuits.delete(peer)
+        this.chosenRoutes.delete(peer)
+      } else if (this.#hasFailed(route, nowMs)) {
+        this.#recordFailure(peer, route, nowMs)
+        this.chosenRoutes.delete(peer)
       }
     }
 
@@ -214,12 +214,12 @@ export class ForwarderTable {
     return this.#members.get(peer)?.directMs !== undefined
   }
 
-  #hasFailed({ forwarder, isStalled, probedAtMs }: Circuit, nowMs: number): boolean {
+  #hasFailed({ forwarder, isStalled, probedAtMs }: CircuitRoute, nowMs: number): boolean {
     const isSilent = probedAtMs !== undefined && nowMs - probedAtMs >= CIRCUIT_PROBE_TIMEOUT_MS
     return isStalled || isSilent || !this.#isDirect(forwarder)
   }
 
-  #recordFailure(peer: string, { forwarder, sequence }: Circuit, nowMs: number): void {
+  #recordFailure(peer: string, { forwarder, sequence }: CircuitRoute, nowMs: number): void {
     this.#ranking.recordFailure(forwarder, peer, nowMs)
 
     // A replay of the peer's request must not reopen the failed circuit (invariant 3).
@@ -229,11 +229,11 @@ export class ForwarderTable {
   }
 
   #choose(peer: string, nowMs: number, random: () => number): void {
-    if (this.circuits.has(peer) || !needsForwarder(this.#members.get(peer))) {
+    if (this.chosenRoutes.has(peer) || !needsForwarder(this.#members.get(peer))) {
       return
     }
 
-    const regionsInUse = [...this.circuits.values()].map(
+    const regionsInUse = [...this.chosenRoutes.values()].map(
       ({ forwarder }) => this.#offers.get(forwarder)?.region,
     )
     const strategy = this.#settings.relayStrategy
@@ -242,7 +242,7 @@ export class ForwarderTable {
     const forwarder = this.#ranking.chooseForwarder(peer, this.#pathsTo(peer), situation, nowMs)
     if (forwarder !== undefined) {
       this.#lastSequence++
-      this.circuits.set(peer, { forwarder, sequence: this.#lastSequence })
+      this.chosenRoutes.set(peer, { forwarder, sequence: this.#lastSequence })
     }
   }
 

@@ -6,7 +6,7 @@
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import { KeyedRateLimiter } from '../core/base/rate-limiter.ts'
-import type { RequestKind } from './frames.ts'
+import type { CircuitRequestKind } from './frames.ts'
 
 /** Maximum number of peers whose requests are remembered. */
 const PEERS_MAX = 1_000
@@ -24,7 +24,7 @@ export class RequestGuard {
   readonly #sequenceMin = new BoundedMap<string, number>(PEERS_MAX)
 
   /** Returns false if the forwarder has made us verify too many requests. */
-  chargeRequest(kind: RequestKind, forwarder: string, peer: string, nowMs: number): boolean {
+  chargeRequest(kind: CircuitRequestKind, forwarder: string, peer: string, nowMs: number): boolean {
     const isFromRoom = kind === 'roomRequest'
     const limitKey = isFromRoom ? forwarder + peer : forwarder
     const rate = isFromRoom ? ROOM_REQUEST_RATE : OVERLAY_REQUEST_RATE

@@ -125,7 +125,7 @@ describe('an overlay under an eclipse attack', () => {
     world.send(liar, victim, { kind: 'introduce', peers: invented })
 
     for (const peer of invented) {
-      world.dispatch(victim, { kind: 'message', peer, message: GRAFT, through: liar })
+      world.dispatch(victim, { kind: 'message', peer, message: GRAFT, introducer: liar })
     }
 
     expect(world.machine(victim).neighbours.filter((peer) => !others.includes(peer))).toEqual([
@@ -143,7 +143,7 @@ describe('an overlay under an eclipse attack', () => {
       kind: 'message',
       peer: 'hostile',
       message: GRAFT,
-      through: 'stranger',
+      introducer: 'stranger',
     })
     world.dispatch(victim, { kind: 'message', peer: 'hostile', message: { kind: 'accept' } })
     expect(world.machine(victim).neighbours).not.toContain('hostile')

@@ -44,7 +44,7 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
         table.recordOffer(relay, { kind: 'relayOffer', region, load, routes }, nowMs)
       }
 
-      for (const circuit of table.circuits.values()) {
+      for (const circuit of table.chosenRoutes.values()) {
         circuit.probedAtMs ??= nowMs
         if (working.includes(circuit.forwarder)) {
           table.recordProbeAnswer(circuit)
@@ -53,7 +53,7 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
     }
   }
 
-  const relayTo = (peer: string) => table.circuits.get(peer)?.forwarder
+  const relayTo = (peer: string) => table.chosenRoutes.get(peer)?.forwarder
   const request = (relay: string, peer: string, number: number) =>
     table.recordRequest(relay, peer, number)
   return { members, claims, table, request, pass, relayTo }
@@ -92,7 +92,7 @@ it('replaces a relay that makes the best offer and delivers nothing, and halves 
   const { claims, table, pass, relayTo } = scene()
   claims.one = { region: 'weur', directMs: 0, kbps: Number.POSITIVE_INFINITY }
   pass(2_000, ['two'])
-  expect(table.circuits.get('z')).toMatchObject({ forwarder: 'one' })
+  expect(table.chosenRoutes.get('z')).toMatchObject({ forwarder: 'one' })
   pass(CIRCUIT_PROBE_TIMEOUT_MS + 120_000, ['two'])
   expect([relayTo('z'), table.getReputation('one')]).toEqual(['two', 0.25])
   expect(table.getReputation('two')).toBeGreaterThan(0.9)
@@ -113,7 +113,7 @@ it('keeps using a relay for one peer, although another peer makes it look bad by
   members.set('y', CUT_OFF)
   claims.one = { directMs: 0 }
   pass(2_000)
-  table.circuits.set('y', { forwarder: 'two', sequence: 0, probedAtMs: 1_000 })
+  table.chosenRoutes.set('y', { forwarder: 'two', sequence: 0, probedAtMs: 1_000 })
   pass(CIRCUIT_PROBE_TIMEOUT_MS + 1_000)
   expect(relayTo('z')).toBe('two')
 })
@@ -138,7 +138,7 @@ it('tries the only relay again after it has failed', () => {
   delete claims.two
   pass(20_000)
   pass(2_000, ['one'])
-  expect(table.circuits.get('z')).toMatchObject({ forwarder: 'one', probedAtMs: undefined })
+  expect(table.chosenRoutes.get('z')).toMatchObject({ forwarder: 'one', probedAtMs: undefined })
 })
 
 it('refuses requests from a stranger, from a reachable member, and from a member for which we choose', () => {
@@ -270,11 +270,11 @@ it('closes a circuit without blame when the edge is back, or when the peer has l
   const { members, table, pass } = scene()
   members.set('y', CUT_OFF)
   pass(3_000, ['one'])
-  expect(table.circuits.size).toBe(2)
+  expect(table.chosenRoutes.size).toBe(2)
   members.set('z', { ...CUT_OFF, isCutOff: false })
   members.delete('y')
   pass(1_000)
-  expect(table.circuits.size).toBe(0)
+  expect(table.chosenRoutes.size).toBe(0)
   expect(table.getReputation('one')).toBeGreaterThan(0.5)
 })
 

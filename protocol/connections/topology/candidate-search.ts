@@ -67,18 +67,18 @@ export class CandidateSearch {
 
   /**
    * Returns undefined if there is no candidate yet. It may then have asked for more, so call it
-   * again after the next input. `meshSize` is the number of peers in the whole mesh.
+   * again after the next input. `overlaySize` counts the peers of the whole mesh.
    */
-  search(vacancy: Vacancy, meshSize: number, nowMs: number): Candidate | undefined {
+  findOrRequest(vacancy: Vacancy, overlaySize: number, nowMs: number): Candidate | undefined {
     if (this.#isEdgeOffline) {
-      return this.#searchIntroduced(vacancy.slot, meshSize, nowMs)
+      return this.#searchIntroduced(vacancy.slot, overlaySize, nowMs)
     }
 
     if (this.#wantsNearbyPeer(vacancy.slot)) {
       return this.#candidates.pickNearest(vacancy, nowMs)
     }
 
-    this.#joinTemporaryGroupIfUseful(meshSize, nowMs)
+    this.#joinTemporaryGroupIfUseful(overlaySize, nowMs)
     if (this.awaitsRoster(nowMs)) {
       return undefined
     }
@@ -100,9 +100,9 @@ export class CandidateSearch {
   }
 
   /** Joins the temporary group, if it may have candidates that the home group lacks. */
-  #joinTemporaryGroupIfUseful(meshSize: number, nowMs: number): void {
+  #joinTemporaryGroupIfUseful(overlaySize: number, nowMs: number): void {
     const { shape, home } = this.#slots
-    const isEveryoneInHomeGroup = shape === 'complete' || home.members.length >= meshSize
+    const isEveryoneInHomeGroup = shape === 'complete' || home.members.length >= overlaySize
     if (isEveryoneInHomeGroup || !this.#temporary.mayJoin) {
       return
     }
@@ -111,7 +111,7 @@ export class CandidateSearch {
     this.#emit({ kind: 'joinTemporaryGroup' })
   }
 
-  #searchIntroduced(slot: Slot, meshSize: number, nowMs: number): Candidate | undefined {
+  #searchIntroduced(slot: Slot, overlaySize: number, nowMs: number): Candidate | undefined {
     // Introductions do not say who is a supernode, so they fill only the other slots.
     if (slot === 'super') {
       return undefined
@@ -120,15 +120,15 @@ export class CandidateSearch {
     const isAvailable = (member: OverlayMember) => this.#candidates.isAvailable(member, nowMs)
     const candidate = this.#introductions.pick(isAvailable, nowMs)
     if (candidate === undefined) {
-      this.#requestIntroductions(meshSize, nowMs)
+      this.#requestIntroductions(overlaySize, nowMs)
     }
 
     return candidate
   }
 
-  #requestIntroductions(meshSize: number, nowMs: number): void {
+  #requestIntroductions(overlaySize: number, nowMs: number): void {
     const { shape, occupants, neighbours } = this.#slots
-    const isLinkedToEveryone = shape === 'complete' && occupants.size >= meshSize - 1
+    const isLinkedToEveryone = shape === 'complete' && occupants.size >= overlaySize - 1
     if (isLinkedToEveryone || nowMs < this.#mayRequestIntroductionsAtMs) {
       return
     }

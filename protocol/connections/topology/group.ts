@@ -47,15 +47,15 @@ export class Group {
   readonly members: readonly OverlayMember[]
   /** The number of different networks that the members connect from. */
   readonly networkCount: number
-  /** The members that can become supernodes or hubs, oldest first. */
-  readonly #eligible: readonly OverlayMember[]
+  /** The members that can become supernodes or hubs. */
+  readonly #eligibleOldestFirst: readonly OverlayMember[]
   readonly #lastRanks = new LastResult<ReadonlyMap<string, number>>()
   readonly #lastClusters = new LastResult<ReadonlyMap<string, Cluster>>()
 
   private constructor(members: readonly OverlayMember[]) {
     this.members = members
     this.networkCount = new Set(members.map(({ network }) => network)).size
-    this.#eligible = members
+    this.#eligibleOldestFirst = members
       .filter(({ isForwarder, isReachable }) => isForwarder && isReachable)
       .sort(byJoinTime)
   }
@@ -84,6 +84,8 @@ export class Group {
   /** Returns the cluster of each member. */
   clusters(settings: ConnectionSettings, shape: Shape): ReadonlyMap<string, Cluster> {
     const isStar = shape === 'star'
+
+    // The key must list every setting that `findClusters` and `#ranks` read.
     const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
     const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
 
@@ -102,7 +104,7 @@ export class Group {
   /** Returns true if enough eligible members have stayed long enough to serve as supernodes. */
   isStable(nowMs: number): boolean {
     const requiredCount = Math.max(1, Math.ceil(this.members.length * STABLE_FRACTION))
-    const lastRequired = this.#eligible[requiredCount - 1]
+    const lastRequired = this.#eligibleOldestFirst[requiredCount - 1]
     return lastRequired !== undefined && nowMs - lastRequired.joinedAtMs >= STABLE_AGE_MS
   }
 
@@ -112,10 +114,10 @@ export class Group {
    */
   #ranks({ supernodes: preferredIds }: ConnectionSettings): ReadonlyMap<string, number> {
     return this.#lastRanks.get(preferredIds, () => {
-      const isPreferred = ({ peer }: OverlayMember) =>
-        preferredIds.includes(parseEndpointKey(peer).id)
-      const preferred = this.#eligible.filter(isPreferred)
-      const others = this.#eligible.filter((member) => !isPreferred(member))
+      const isPreferred = ({ peer: endpointKey }: OverlayMember) =>
+        preferredIds.includes(parseEndpointKey(endpointKey).id)
+      const preferred = this.#eligibleOldestFirst.filter(isPreferred)
+      const others = this.#eligibleOldestFirst.filter((member) => !isPreferred(member))
 
       return new Map([...preferred, ...others].map(({ peer }, rank) => [peer, rank]))
     })

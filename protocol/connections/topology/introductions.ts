@@ -36,7 +36,7 @@ export class Introductions {
       const member = pickOne(members.filter(isAvailable), this.#random)
       if (member !== undefined) {
         // We treat an introduced peer as an ordinary one (a leaf), and never as a hub or supernode.
-        return { member, role: 'leaf', through: introducer.member.peer }
+        return { member, role: 'leaf', introducer: introducer.member.peer }
       }
     }
 

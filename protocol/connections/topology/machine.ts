@@ -318,12 +318,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * is how peers find each other while the edge is unreachable.
    */
   #identifySender(input: MessageInput): OverlayMember | undefined {
-    const { peer, member, through: introducerId } = input
+    const { peer, member } = input
     if (member !== undefined) {
       return member
     }
 
-    const introducer = this.#slots.neighbours.find((other) => other.member.peer === introducerId)
+    const introducer = this.#slots.neighbours.find((other) => other.member.peer === input.introducer)
     return introducer && this.#introductions.toMember(peer, introducer, this.#nowMs)
   }
 
@@ -418,7 +418,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** Opens a link to a candidate. Returns false if there is none yet. */
   #tryFill(vacancy: Vacancy, overlaySize: number): boolean {
-    const candidate = this.#search.search(vacancy, overlaySize, this.#nowMs)
+    const candidate = this.#search.findOrRequest(vacancy, overlaySize, this.#nowMs)
     if (candidate === undefined) {
       return false
     }
@@ -432,9 +432,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** Gives the candidate a slot, and tells the host to hold a link to it. */
   #occupySlot(candidate: Candidate, purpose: LinkPurpose): Occupant {
+    const { member, introducer } = candidate
     const occupant = new Occupant(candidate, purpose, this.#nowMs)
     this.#slots.fill(occupant)
-    this.#effects.push({ kind: 'hold', peer: candidate.member.peer, through: candidate.through })
+    this.#effects.push({ kind: 'hold', peer: member.peer, introducer })
 
     return occupant
   }

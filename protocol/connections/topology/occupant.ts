@@ -31,7 +31,7 @@ export interface Candidate {
   readonly member: OverlayMember
   readonly role: Role
   /** The neighbour that introduced this candidate. */
-  readonly through?: string | undefined
+  readonly introducer?: string | undefined
 }
 
 /** Why there is a link to a neighbour. */

@@ -32,6 +32,7 @@ export type Conduct = 'delivered' | 'undelivered' | 'forged'
  * cannot fake them.
  */
 export interface OverlayMember {
+  /** The member's endpoint key, which combines its peer id and its connection id. */
   readonly peer: string
   /** The peer's location: the number of a grid cell about 600 km wide, or 0 if it is unknown. */
   readonly cell: number
@@ -88,14 +89,14 @@ export type TopologyInput =
   /**
    * A message from a peer. A `graft`, which asks to become neighbours, is accepted only if this
    * input also has the sender's roster entry (`member`), or names the neighbour that introduced
-   * the sender (`through`).
+   * the sender (`introducer`).
    */
   | {
       readonly kind: 'message'
       readonly peer: string
       readonly message: TopologyMessage
       readonly member?: OverlayMember | undefined
-      readonly through?: string | undefined
+      readonly introducer?: string | undefined
     }
   /** A report that affects a neighbour's score. */
   | { readonly kind: 'conduct'; readonly peer: string; readonly conduct: Conduct }
@@ -105,10 +106,10 @@ export type TopologyInput =
 
 export type TopologyEffect =
   /**
-   * Hold a link to the peer, and report its state with `link` inputs. If `through` is set, set up
-   * the link through that neighbour.
+   * Hold a link to the peer, and report its state with `link` inputs. If there is an
+   * `introducer`, set up the link through that neighbour.
    */
-  | { readonly kind: 'hold'; readonly peer: string; readonly through?: string | undefined }
+  | { readonly kind: 'hold'; readonly peer: string; readonly introducer?: string | undefined }
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   /** The peer has become a neighbour, or has stopped being one. */

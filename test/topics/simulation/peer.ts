@@ -323,7 +323,7 @@ export class SimPeer implements RelayClient {
         const isUp =
           !other.hasLeft &&
           world.canLink(this, other) &&
-          (world.relays.isUp || effect.through !== undefined)
+          (world.relays.isUp || effect.introducer !== undefined)
         const link = {
           kind: 'link',
           peer,
