@@ -9,6 +9,7 @@ import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { LogRow } from './log-rows.ts'
 import type { StoredCopy } from './stored-copy.ts'
 
 /**
@@ -104,7 +105,7 @@ function listRetainedHashes(
 }
 
 /** Returns the log entries that `dropHarmful` has not dropped. */
-function listRemainingEntries(storedCopy: StoredCopy): StoredCopy['rows'] {
+function listRemainingEntries(storedCopy: StoredCopy): readonly LogRow[] {
   // The application's server may have a copy without any content, in which it cannot recognise
   // harmful entries. It retains them all, and each device detects the harmful ones by itself.
   if (storedCopy.isRosterOnly) {

@@ -20,17 +20,24 @@ import { RoomKeyAdmission } from '../../protocol/documents/room-key-admission.ts
 import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
 import type { GroupAccess } from './access-types.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { Membership } from './membership.ts'
 import { problemError } from './problems.ts'
 import { renewRoomKey } from './room-key-renewal.ts'
 import type { RosterWriter } from './roster-writer.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { missingKeysRefusal, replacedRefusal } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'
-import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options
-  extends Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'onEdgeLost' | 'onChange'> {
+interface Options {
+  readonly membership: Membership
+  /** This device's copy of the log, which says where we continue to read. */
+  readonly storedCopy: StoredCopy
   readonly state: SyncState
   readonly rosterWriter: Pick<RosterWriter, 'upload'>
+  /** Called when the edge stops accepting our key, although the socket stays open. */
+  onEdgeLost(): void
+  /** Called when the document's status may have changed. */
+  onChange(): void
 }
 
 interface KeyRejection {

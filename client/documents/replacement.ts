@@ -8,6 +8,7 @@
 
 import { getFeatureHost, type Waypost } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
+import type { PreparedMove } from '../users/index.ts'
 import { type CatalogueContents, notSyncedError, syncCatalogue } from './catalogue.ts'
 import { type DocumentToMove, moveDocument } from './document-move.ts'
 import { formatUrl, parseId } from './document-url.ts'
@@ -17,11 +18,7 @@ import { NO_SCHEMA } from './replica-options.ts'
 const CATALOGUE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
-/**
- * Resolves to the URLs of the documents that can never move (`lost`), to those that have moved but
- * keep keys that the old identity knows (`unrotated`), and to the last step of the replacement.
- */
-export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity) {
+export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity): Promise<PreparedMove> {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 

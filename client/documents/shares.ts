@@ -18,6 +18,7 @@ import {
   shareContext,
   shareKey,
 } from '../../protocol/documents/shares.ts'
+import type { FeatureHost } from '../core/index.ts'
 import { deriveSealingKeyPair, requestDirectory, type UserKeys } from '../users/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { SHARES_KEY } from './storage-keys.ts'
@@ -65,7 +66,7 @@ export async function deleteShare(
  * are listed offline too.
  */
 export class ShareInbox {
-  readonly #host: OpenDocuments['host']
+  readonly #host: FeatureHost
   readonly #sharesByKey = new Map<string, Share>()
   #onChange: (() => void) | undefined
 
