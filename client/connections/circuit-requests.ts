@@ -9,8 +9,8 @@
 
 import type { CircuitRoute } from '../../protocol/connections/forwarder-table.ts'
 import {
-  parseEndpointKey,
   type CircuitRequestKind,
+  parseEndpointKey,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -71,6 +71,11 @@ export async function verifyRequest(
   return isValid ? sequence : undefined
 }
 
-function signedBytes(kind: CircuitRequestKind, from: string, to: string, route: CircuitRoute): Uint8Array {
+function signedBytes(
+  kind: CircuitRequestKind,
+  from: string,
+  to: string,
+  route: CircuitRoute,
+): Uint8Array {
   return utf8(`${kind} ${from} ${route.forwarder} ${to} ${route.sequence}`)
 }

@@ -10,7 +10,12 @@ import type { OverlayMember } from '../../protocol/connections/topology/types.ts
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import { isOwnEntry, ORIGIN_BYTES, type Origin, readOrigin } from '../../protocol/core/room/origin.ts'
+import {
+  isOwnEntry,
+  ORIGIN_BYTES,
+  type Origin,
+  readOrigin,
+} from '../../protocol/core/room/origin.ts'
 import {
   type Endpoint,
   type FeatureHost,

@@ -45,7 +45,7 @@ export class RoomCircuits {
 
   /** The chosen routes, as they appear in the client's status. */
   get status() {
-    return [...table.chosenRoutes].map(([peer, { forwarder }]) => {
+    return [...this.#table.chosenRoutes].map(([peer, { forwarder }]) => {
       const reputation = this.#table.getReputation(forwarder)
       return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(forwarder).id, reputation }
     })

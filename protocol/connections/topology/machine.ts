@@ -323,7 +323,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return member
     }
 
-    const introducer = this.#slots.neighbours.find((other) => other.member.peer === input.introducer)
+    const introducer = this.#slots.neighbours.find(
+      (other) => other.member.peer === input.introducer,
+    )
     return introducer && this.#introductions.toMember(peer, introducer, this.#nowMs)
   }
 
