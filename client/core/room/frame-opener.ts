@@ -21,7 +21,7 @@ import {
   readEpochRecord,
 } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
-import { type Frame, readFrame } from '../../../protocol/core/room/key/frames.ts'
+import { type SignedFrame, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import {
   RESERVED_BYTES_PER_PEER,
   UNRELIABLE_FRAMES_MAX,
@@ -184,7 +184,7 @@ export class FrameOpener {
     }
   }
 
-  #openReliable(sender: Sender, frame: Frame): Promise<OpenResult> {
+  #openReliable(sender: Sender, frame: SignedFrame): Promise<OpenResult> {
     const arrivedAtMs = nowMs()
 
     // Signatures are checked concurrently, and only the decryption waits for earlier frames.
@@ -196,7 +196,7 @@ export class FrameOpener {
     })
   }
 
-  async #openPresence(sender: Sender, frame: Frame): Promise<OpenResult> {
+  async #openPresence(sender: Sender, frame: SignedFrame): Promise<OpenResult> {
     const result = await sender.presenceQueue.run(async () => {
       const isSigned = await this.#verify(sender, frame)
       return isSigned ? this.#decrypt(sender, frame, 'presence') : dropped('signature')
@@ -205,7 +205,7 @@ export class FrameOpener {
     return result ?? OVERTAKEN
   }
 
-  async #openUnreliable(sender: Sender, frame: Frame): Promise<OpenResult> {
+  async #openUnreliable(sender: Sender, frame: SignedFrame): Promise<OpenResult> {
     if (this.#unreliableCount >= UNRELIABLE_FRAMES_MAX) {
       return dropped('overloaded')
     }
@@ -218,7 +218,7 @@ export class FrameOpener {
     return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
   }
 
-  #openRecord(sender: Sender, frame: Frame, at: LogPosition): Promise<OpenResult> {
+  #openRecord(sender: Sender, frame: SignedFrame, at: LogPosition): Promise<OpenResult> {
     const verifying = this.#verify(sender, frame)
 
     return this.#epochRecordQueue.run(async () => {
@@ -237,7 +237,7 @@ export class FrameOpener {
     })
   }
 
-  async #verify(sender: Sender, frame: Frame): Promise<boolean> {
+  async #verify(sender: Sender, frame: SignedFrame): Promise<boolean> {
     const verifier = await sender.verifier
     return verifier !== undefined && this.#cipher.verify(sender.memberHash, verifier, frame)
   }
@@ -245,7 +245,7 @@ export class FrameOpener {
   /** Asks the key machine for the frame's key, which may have to be fetched, and decrypts it. */
   #decrypt(
     sender: Sender,
-    frame: Frame,
+    frame: SignedFrame,
     frameKind: FrameKind,
     arrivedAtMs = nowMs(),
   ): Promise<OpenResult> {
@@ -270,7 +270,7 @@ export class FrameOpener {
   async #decryptWith(
     key: FrameKey | KeyFailure,
     sender: Sender,
-    frame: Frame,
+    frame: SignedFrame,
     kind: FrameKind,
   ): Promise<OpenResult> {
     // The caller puts the sender's frames in order by these fields of the header.

@@ -214,7 +214,7 @@ export class KeySession {
   async #send(recipientHash: string, message: KeyMessage): Promise<boolean> {
     // A malicious edge may have given the member's connection id to another peer in another room.
     // `links.findByEndpoint` checks the peer id too, so that no key goes to that peer.
-    const endpointId = this.#machine.endpointOf(recipientHash)
+    const endpointId = this.#machine.findEndpoint(recipientHash)
     const link = endpointId && this.#client.links.findByEndpoint(fromEndpointId(endpointId))
     if (!link) {
       return false

@@ -18,7 +18,7 @@ import {
   type OutboxEffect,
   type OutboxInput,
   RoomOutbox,
-  type SealRequest,
+  type SealEffect,
   type SendOutcome,
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
@@ -205,7 +205,7 @@ export class MessageDelivery {
   }
 
   /** Encrypts a message for the log, once the bandwidth limit allows it and there is a key. */
-  async #seal(request: SealRequest): Promise<void> {
+  async #seal(request: SealEffect): Promise<void> {
     const { attemptId, priorityIndex, withoutFormerMembers } = request
     const { signal } = this.#sealAborter
     const plaintext = encodeLogged(request)

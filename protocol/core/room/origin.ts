@@ -17,6 +17,7 @@ export interface Origin {
 }
 
 export const ORIGIN_BYTES = 9
+/** The names of all groups begin with this. */
 export const GROUP_PREFIX = 'waypost/group/'
 
 /** Grid cells are numbered from 1, row by row, beginning at the South Pole. */

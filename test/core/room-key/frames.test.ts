@@ -10,7 +10,7 @@ import {
   presenceKey,
   roomTag,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
-import { type Frame, pad, readFrame, unpad } from '../../../protocol/core/room/key/frames.ts'
+import { type SignedFrame, pad, readFrame, unpad } from '../../../protocol/core/room/key/frames.ts'
 import {
   ROOM_FRAME_OVERHEAD_BYTES,
   ROOM_PLAINTEXT_BYTES_MAX,
@@ -22,7 +22,7 @@ const key = presenceKey(new Uint8Array(32).fill(5))
 const content = { kind: 'reliable', priorityIndex: 1, counter: 2, plaintext: utf8('yes') } as const
 const [ada, bob, eve] = await Promise.all([party(1), party(2), party(3)])
 const bytes = await ada.cipher.seal(key, content, SEEN)
-const frame = readFrame(bytes) as Frame
+const frame = readFrame(bytes) as SignedFrame
 
 it('opens for another member', async () => {
   expect(frame.header).toMatchObject({ kind: 'reliable', priorityIndex: 1, counter: 2, seen: SEEN })
@@ -58,7 +58,7 @@ it('is not valid in another room, or in a later stay of its sender', async () =>
 
 it("does not open with the room's key but without its password", async () => {
   const sender = await party(1, { passwordKey: new Uint8Array(32).fill(9) })
-  const sealed = readFrame(await sender.cipher.seal(key, content, SEEN)) as Frame
+  const sealed = readFrame(await sender.cipher.seal(key, content, SEEN)) as SignedFrame
 
   expect(await bob.cipher.decrypt(sender.hash, key, sealed)).toBeUndefined()
   expect(await sender.cipher.decrypt(sender.hash, key, sealed)).toEqual(content.plaintext)
@@ -68,7 +68,7 @@ it('carries an epoch record, whose body must be one id', async () => {
   const record = { keyId: ada.hash, presenceId: key.id, seen: SEEN }
   const signed = await ada.cipher.signRecord(record)
 
-  expect(readEpochRecord(readFrame(signed) as Frame)).toEqual(record)
+  expect(readEpochRecord(readFrame(signed) as SignedFrame)).toEqual(record)
   expect(readFrame(concat([signed, Uint8Array.of(0)]))).toBeUndefined()
   expect(readFrame(signed.subarray(0, -1))).toBeUndefined()
 })

@@ -4,7 +4,8 @@
 
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { NO_BYTES } from '../../base/units.ts'
-import type { OutgoingSequence, RetainedMessage } from './outbox-state.ts'
+import type { OutboxMember } from './outbox-members.ts'
+import type { OutgoingSequence, RetainedMessage, UnconfirmedCopy } from './outbox-state.ts'
 
 /**
  * A message's send id identifies the `send` call that waits for it. No call waits for a message
@@ -53,7 +54,7 @@ export function copyForHandover({
   const handedOver = new Map<number, RetainedMessage>()
 
   for (const [number, message] of retained) {
-    const unconfirmed: RetainedMessage['unconfirmed'] = new Map()
+    const unconfirmed = new Map<OutboxMember, UnconfirmedCopy>()
     for (const member of message.unconfirmed.keys()) {
       unconfirmed.set(member, 'failed')
     }

@@ -1,59 +1,34 @@
 // Puts our room-wide messages into the room's log, once the outbox (outbox.ts) has marked them as
-// due. It decides what each frame may reveal, and limits how many are on their way at once.
+// due. It limits how many are on their way at once. log-frames.ts decides what each may reveal.
 //
 // An *attempt* to append a message has three steps: we ask our caller to seal (encrypt and sign) a
 // frame, it returns that frame, and the edge confirms it. An attempt can be abandoned at any step,
 // and then starts again with the current room key.
 //
-// A message's `route` is `log` if it goes only to the log. It is `copies` if each member was sent a
-// *copy* over its link, and `copiesOnly` if the log must also never get the content. The frame for
-// a message is one of these:
-//
-// - a *data frame*, which has the content;
-// - a *placeholder*, which only tells members to wait for their copies;
-// - a *loss report*, which says that the message can no longer be delivered.
+// A message may also have gone to the members as *copies* over their links. If its `route` is
+// `copiesOnly`, the log gets just a *placeholder*, which tells them to wait for those copies.
 //
 // Messages are numbered within a *sequence*, of which there is one for each priority.
 
 import { KIB } from '../../base/units.ts'
-import { LINK_TTL_MS } from '../../link/limits.ts'
-import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
-import { EARLIER_JOIN_SEND_ID } from './handover.ts'
-import {
-  type DataFrame,
-  type LoggedMessage,
-  type LossReport,
-  RECIPIENT_BYTES_MAX,
-  type Recipient,
-} from './messages.ts'
+import { dataFrame, frameWithoutData, mayLogData } from './log-frames.ts'
+import type { LoggedMessage } from './messages.ts'
 import type { OutboxEffect } from './outbox-interface.ts'
-import { memberSequence, type OutboxMember } from './outbox-members.ts'
+import type { OutboxMember } from './outbox-members.ts'
 import {
   hasFailedCopy,
-  isCopied,
+  isCopiedToAll,
   markLogged,
-  membersAwaitingAddressed,
   type OutgoingSequence,
   type RetainedMessage,
 } from './outbox-state.ts'
 
-/** Leaves space in a frame for its other fields. */
-export const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 256
 /** Limits on the frames that are being sealed or are on their way to the edge. */
 const APPENDS_MAX = 64
 const APPEND_BYTES_MAX = 128 * KIB
-/**
- * Whoever is in the room when a frame is sealed can read it, even if they joined after the message
- * was sent. We tolerate that while the sender's call is pending, or the message is younger than
- * this.
- */
-const RESEAL_WITHIN_MS = 90_000
-
-/** After this time, even a link would have given up on the message, so we log no content. */
-const EXPIRES_AFTER_MS = LINK_TTL_MS
 
 /** The parts of the outbox that the writer reads, and where its effects go. */
-interface Outbox {
+interface OutboxAccess {
   readonly members: ReadonlyMap<string, OutboxMember>
   /** The ids of the sends whose callers are still waiting for an outcome. */
   readonly waitingCallers: { has(sendId: number): boolean }
@@ -70,7 +45,7 @@ interface AppendAttempt {
 }
 
 export class LogWriter {
-  readonly #outbox: Outbox
+  readonly #outbox: OutboxAccess
   /** The frames that are being sealed or are on their way to the edge, by their ids. */
   readonly #attempts = new Map<number, AppendAttempt>()
   #attemptBytes = 0
@@ -78,7 +53,7 @@ export class LogWriter {
   /** True if the room has a member that we have blocked. It could read whatever we log. */
   #hasBlockedMember = false
 
-  constructor(outbox: Outbox) {
+  constructor(outbox: OutboxAccess) {
     this.#outbox = outbox
   }
 
@@ -124,8 +99,19 @@ export class LogWriter {
       number: message.number,
       ...content,
       // Copies reach only the present members, and the frame must not reveal more than they do.
-      withoutFormerMembers: isCopied(message),
+      withoutFormerMembers: isCopiedToAll(message),
     })
+  }
+
+  #chooseContent(message: RetainedMessage, previous: number, nowMs: number): LoggedMessage {
+    const members = [...this.#outbox.members.values()]
+
+    // A message does not age while its caller is waiting for it.
+    const ageMs = this.#outbox.waitingCallers.has(message.sendId) ? 0 : nowMs - message.sentAtMs
+
+    return mayLogData(message, ageMs, members, this.#hasBlockedMember)
+      ? dataFrame(message, previous)
+      : frameWithoutData(message, previous, members)
   }
 
   /** Sends a sealed frame to the edge, unless its attempt has been abandoned. */
@@ -157,57 +143,6 @@ export class LogWriter {
     message.attemptId = undefined
   }
 
-  // ---- what a frame contains --------------------------------------------------------------------
-
-  #chooseContent(message: RetainedMessage, previous: number, nowMs: number): LoggedMessage {
-    if (this.#mayLogData(message, nowMs)) {
-      return dataFrame(message, previous)
-    }
-
-    // A placeholder is of use only if it can name all members whose copies are still on their way.
-    const awaitingCopy = this.#membersAwaitingCopy(message)
-    const canNameAll = awaitingCopy.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
-    const canUsePlaceholder = isCopied(message) && canNameAll && !hasFailedCopy(message)
-
-    return canUsePlaceholder
-      ? { previous, copiedTo: awaitingCopy.map(recipientName), data: undefined }
-      : lossReport(message)
-  }
-
-  /** Returns false if the log must not get the message's content. */
-  #mayLogData(message: RetainedMessage, nowMs: number): boolean {
-    const { sendId, route, sentAtMs } = message
-
-    // A message does not age while its caller is waiting for it.
-    const ageMs = this.#outbox.waitingCallers.has(sendId) ? 0 : nowMs - sentAtMs
-    if (route === 'copiesOnly' || ageMs >= EXPIRES_AFTER_MS) {
-      return false
-    }
-
-    // A recent message that was meant for the log may be read by anyone in the room. That does not
-    // hold if we have left and joined again since, when the room may even have another password.
-    const isFromEarlierJoin = sendId === EARLIER_JOIN_SEND_ID
-    const isForAnyone = route === 'log' && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS
-    return isForAnyone || !this.#hasUnintendedReader(message)
-  }
-
-  /** True if the room has a member that we have blocked, or that joined after the message. */
-  #hasUnintendedReader({ priorityIndex, number }: RetainedMessage): boolean {
-    const joinedLater = (member: OutboxMember) =>
-      memberSequence(member, priorityIndex).firstNumber > number
-    return this.#hasBlockedMember || [...this.#outbox.members.values()].some(joinedLater)
-  }
-
-  /** Returns the members whose links still carry this message or an earlier one. */
-  #membersAwaitingCopy({ priorityIndex, number }: RetainedMessage): OutboxMember[] {
-    return [...this.#outbox.members.values()].filter((member) => {
-      // `pending` has what the link still carries, oldest first. Each entry's `after` is the number
-      // of the room-wide message that precedes that entry.
-      const [oldest] = memberSequence(member, priorityIndex).pending
-      return oldest !== undefined && oldest.after < number
-    })
-  }
-
   // ---- starting again ---------------------------------------------------------------------------
 
   setHasBlocked(hasBlocked: boolean): void {
@@ -221,7 +156,7 @@ export class LogWriter {
    */
   restartUnsealed(): void {
     const unsealed = [...this.#attempts.values()].filter(({ isSealed }) => !isSealed)
-    if (unsealed.some(({ message }) => isCopied(message))) {
+    if (unsealed.some(({ message }) => isCopiedToAll(message))) {
       this.#abandon(unsealed)
     }
   }
@@ -254,28 +189,4 @@ function canShareNextPlaceholder(
 
   const isPlaceholder = message.route === 'copiesOnly' && !hasFailedCopy(message)
   return isPlaceholder && isFirstAttempt && isNextPlaceholder
-}
-
-/**
- * The frame must not overtake an earlier message that we sent to one member alone. It therefore
- * tells such a member to wait for its copy, which follows that message on the link.
- */
-function dataFrame(message: RetainedMessage, previous: number): DataFrame {
-  const copiedTo = membersAwaitingAddressed(message).map(recipientName)
-  return { previous, copiedTo, data: message.data }
-}
-
-/**
- * A loss report is marked by naming itself as its predecessor. It lists the members that may lack
- * the message, because they would otherwise skip it as newcomers do.
- */
-function lossReport({ number, unconfirmed }: RetainedMessage): LossReport {
-  const ids = [...unconfirmed.keys()].map(({ id }) => id)
-  const copiedTo = ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
-  return { previous: number, copiedTo, data: undefined }
-}
-
-/** An *alias* is a random number that names a member without revealing it to the others. */
-function recipientName({ knowsAlias, alias, id }: OutboxMember): Recipient {
-  return knowsAlias ? alias : id
 }

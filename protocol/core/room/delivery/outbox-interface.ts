@@ -77,7 +77,7 @@ type SendFailure =
   | 'queue-full'
 
 /** Asks the host to encrypt and sign a frame for the log. */
-export type SealRequest = LoggedMessage & {
+export type SealEffect = LoggedMessage & {
   readonly kind: 'seal'
   readonly attemptId: number
   /** The message's priority. Each priority is numbered and ordered separately. */
@@ -89,7 +89,7 @@ export type SealRequest = LoggedMessage & {
 
 export type OutboxEffect =
   | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
-  | SealRequest
+  | SealEffect
   /** Append a loss notice, so that members which lack this message report it as missed. */
   | { readonly kind: 'reportLoss'; readonly priorityIndex: number; readonly number: number }
   /** The frames that are being sealed are no longer needed. */

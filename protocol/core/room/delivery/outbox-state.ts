@@ -17,19 +17,25 @@ export interface SendRequest {
   readonly data: Uint8Array
 }
 
+/**
+ * How a room-wide message travels:
+ * - `log`: the message goes straight to the log.
+ * - `copies`: every member is sent a copy, and the log gets the message if one of them fails.
+ * - `copiesOnly`: the message is too large for a frame, or some member's link has a backlog.
+ *   Every member is sent a copy, and the log gets at most a frame without the content.
+ */
+export type MessageRoute = 'log' | 'copies' | 'copiesOnly'
+
+/** A copy is `pending` while the link still carries it. */
+export type UnconfirmedCopy = 'pending' | 'failed'
+
 /** A room-wide message that some member may still lack. */
 export interface RetainedMessage extends SendRequest {
   readonly number: number
   readonly sentAtMs: number
-  /**
-   * - `log`: the message goes straight to the log.
-   * - `copies`: every member is sent a copy, and the log gets the message if one of them fails.
-   * - `copiesOnly`: the message is too large for a frame, or some member's link has a backlog.
-   *   Every member is sent a copy, and the log gets at most a frame without the content.
-   */
-  readonly route: 'log' | 'copies' | 'copiesOnly'
+  readonly route: MessageRoute
   /** The members that were sent a copy, and have neither accepted nor rejected it. */
-  readonly unconfirmed: Map<OutboxMember, 'pending' | 'failed'>
+  readonly unconfirmed: Map<OutboxMember, UnconfirmedCopy>
   /**
    * The addressed messages that were still on their way when this one was sent, and that it must
    * not overtake. Maps each member to the serial of the last one.
@@ -47,8 +53,8 @@ export interface RetainedMessage extends SendRequest {
   attemptId?: number | undefined
 }
 
-/** True if every member was sent a copy. */
-export function isCopied(message: RetainedMessage): boolean {
+/** False on the route `log`, where only a member that awaits an addressed message gets a copy. */
+export function isCopiedToAll(message: RetainedMessage): boolean {
   return message.route !== 'log'
 }
 
@@ -102,7 +108,7 @@ export function othersMayLack(message: RetainedMessage | undefined, member: stri
   }
 
   const unconfirmed = [...message.unconfirmed.keys()]
-  return !isCopied(message) || unconfirmed.some(({ id }) => id !== member)
+  return !isCopiedToAll(message) || unconfirmed.some(({ id }) => id !== member)
 }
 
 export function hasPendingCopy({ unconfirmed }: RetainedMessage): boolean {

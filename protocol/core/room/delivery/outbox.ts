@@ -28,7 +28,8 @@ import { type Machine, type Random, randomU32 } from '../../base/machine-interfa
 import { KIB, NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { copyForHandover, type Handover } from './handover.ts'
-import { FRAME_DATA_BYTES_MAX, LogWriter } from './log-writer.ts'
+import { FRAME_DATA_BYTES_MAX } from './log-frames.ts'
+import { LogWriter } from './log-writer.ts'
 import { type Position, RECIPIENT_BYTES_MAX, withPosition } from './messages.ts'
 import type { LinkOutcome, OutboxEffect, OutboxInput, SendOutcome } from './outbox-interface.ts'
 import {
@@ -43,9 +44,10 @@ import {
 } from './outbox-members.ts'
 import {
   hasPendingCopy,
-  isCopied,
+  isCopiedToAll,
   markDue,
   markLogged,
+  type MessageRoute,
   type OutgoingSequence,
   othersMayLack,
   type RetainedMessage,
@@ -56,7 +58,7 @@ export type {
   LinkOutcome,
   OutboxEffect,
   OutboxInput,
-  SealRequest,
+  SealEffect,
   SendOutcome,
 } from './outbox-interface.ts'
 
@@ -97,11 +99,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    */
   readonly #timedOutMembers = new Set<string>()
   /** The room-wide sends that have a number and no outcome yet, by send id. */
-  readonly #unsettled = new Map<number, RetainedMessage>()
-  /**
-   * How many of those sends go through the log instead of as copies, and so wait for the edge's
-   * confirmation.
-   */
+  readonly #unsettledSends = new Map<number, RetainedMessage>()
+  /** How many unsettled sends have the route `log`, and so wait for the edge's confirmation. */
   #awaitingEdgeCount = 0
   /** Sends that are deferred because we were disconnected and knew no member to send to. */
   #offlineSends: SendRequest[] = []
@@ -111,10 +110,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    */
   readonly #ackDeadlines = new Map<OutboxMember, number>()
   readonly #logWriter: LogWriter
-  /** While we are closing, when we tell the members about the messages that they will not get. */
-  #reportLossesAtMs = NEVER
-  /** False once we have done so, because the socket may close before we could do it again. */
-  #canReportLoss = true
+  /**
+   * While we are closing, when we send *loss notices*. These frames need no room key, and tell the
+   * members about the messages that they will not get.
+   */
+  #lossNoticesAtMs = NEVER
+  /** False once the notices have gone out, because the socket may close before a further one. */
+  #canSendLossNotice = true
   /** The serial number of the last link message. */
   #lastSerial = 0
   #isOnline = false
@@ -127,7 +129,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#inheritedFirstNumbers = new Map(handover.firstNumbers)
     this.#logWriter = new LogWriter({
       members: this.#members,
-      waitingCallers: this.#unsettled,
+      waitingCallers: this.#unsettledSends,
       emit: (effect) => this.#effects.push(effect),
     })
   }
@@ -153,7 +155,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    let next = this.isIdle ? NEVER : this.#reportLossesAtMs
+    let next = this.isIdle ? NEVER : this.#lossNoticesAtMs
     for (const atMs of this.#ackDeadlines.values()) {
       next = Math.min(next, atMs)
     }
@@ -185,7 +187,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       case 'cancel':
         this.#offlineSends = this.#offlineSends.filter(({ sendId }) => sendId !== input.sendId)
-        return this.#stopAwaiting(input.sendId)
+        return this.#forgetSend(input.sendId)
 
       case 'memberAdded':
         return this.#addMember(input.member, input.membershipId)
@@ -312,12 +314,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     } else if (isAlone) {
       this.#effects.push({ kind: 'settled', sendId, outcome: 'empty' })
     } else {
-      this.#distribute(send)
+      this.#numberAndRoute(send)
     }
   }
 
   /** Numbers a room-wide message, and decides whether it travels as copies or through the log. */
-  #distribute(send: SendRequest): void {
+  #numberAndRoute(send: SendRequest): void {
     const { sendId, data } = send
     const members = [...this.#members.values()]
     const sequence = this.#sequence(send.priorityIndex)
@@ -339,9 +341,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     this.#retain(message)
-    this.#unsettled.set(sendId, message)
+    this.#unsettledSends.set(sendId, message)
 
-    if (isCopied(message)) {
+    if (isCopiedToAll(message)) {
       this.#sendCopies(message, members)
     } else {
       this.#awaitingEdgeCount++
@@ -385,7 +387,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       message.unconfirmed.set(member, 'pending')
 
       // A message on the route `log` needs no deadline, because it goes to the log anyway.
-      if (isCopied(message) && !this.#ackDeadlines.has(member)) {
+      if (isCopiedToAll(message) && !this.#ackDeadlines.has(member)) {
         this.#ackDeadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
       }
 
@@ -471,7 +473,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // either get the message or be told that they missed it. Late in closing we can no longer tell
     // them, so the send then succeeds only if all the others have confirmed the message too.
     const isDelivered = outcome === 'delivered'
-    if (isDelivered && (this.#canReportLoss || !othersMayLack(original, sent.member))) {
+    if (isDelivered && (this.#canSendLossNotice || !othersMayLack(original, sent.member))) {
       this.#settleOnce(sent.sendId, 'member')
     }
 
@@ -516,7 +518,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Drops a copied message once no member is left that could need it. */
   #releaseIfConfirmed(message: RetainedMessage): void {
-    if (isCopied(message) && message.unconfirmed.size === 0) {
+    if (isCopiedToAll(message) && message.unconfirmed.size === 0) {
       // The send is still unsettled only if every member has rejected the message or left.
       const isEmpty = this.#isOnline && this.#members.size === 0
       this.#settleOnce(message.sendId, isEmpty ? 'empty' : 'unreachable')
@@ -525,10 +527,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #handleTimeouts(): void {
-    if (this.#reportLossesAtMs <= this.#nowMs) {
-      this.#reportLossesAtMs = NEVER
-      this.#canReportLoss = false
-      this.#reportLosses()
+    if (this.#lossNoticesAtMs <= this.#nowMs) {
+      this.#lossNoticesAtMs = NEVER
+      this.#canSendLossNotice = false
+      this.#sendLossNotices()
     }
 
     for (const [member, atMs] of this.#ackDeadlines) {
@@ -568,7 +570,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Our links are about to close, so everything that a member may still lack goes to the log. */
   #beginClosing(): void {
-    this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
+    this.#lossNoticesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
 
     for (const sequence of this.#sequences) {
       markDue(sequence, sequence.lastNumber)
@@ -580,10 +582,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    * not on its way to the log. A message whose caller is still waiting is passed over, because that
    * caller can be told of the failure instead.
    */
-  #reportLosses(): void {
+  #sendLossNotices(): void {
     for (const { retained } of this.#sequences) {
       const lost = [...retained.values()].findLast((message) => {
-        const isCallerWaiting = this.#unsettled.has(message.sendId)
+        const isCallerWaiting = this.#unsettledSends.has(message.sendId)
         return !isCallerWaiting && !this.#logWriter.isOnItsWay(message)
       })
 
@@ -607,19 +609,19 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Reports the outcome of a send, unless it has one already or was cancelled. */
   #settleOnce(sendId: number, outcome: SendOutcome): void {
-    if (this.#unsettled.has(sendId)) {
+    if (this.#unsettledSends.has(sendId)) {
       this.#effects.push({ kind: 'settled', sendId, outcome })
     }
 
-    this.#stopAwaiting(sendId)
+    this.#forgetSend(sendId)
   }
 
-  #stopAwaiting(sendId: number): void {
-    if (this.#unsettled.get(sendId)?.route === 'log') {
+  #forgetSend(sendId: number): void {
+    if (this.#unsettledSends.get(sendId)?.route === 'log') {
       this.#awaitingEdgeCount--
     }
 
-    this.#unsettled.delete(sendId)
+    this.#unsettledSends.delete(sendId)
   }
 
   #sequence(index: number): OutgoingSequence {
@@ -631,7 +633,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 function chooseRoute(
   members: readonly OutboxMember[],
   frameBytes: number,
-): RetainedMessage['route'] {
+): MessageRoute {
   if (frameBytes > FRAME_DATA_BYTES_MAX) {
     return 'copiesOnly'
   }

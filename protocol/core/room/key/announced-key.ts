@@ -36,12 +36,8 @@ interface Announcement {
 }
 
 export class AnnouncedKey {
-  /**
-   * How many announced keys in a row were overdue. epochs.ts also counts those that arrive about to
-   * expire, and resets the number when it adopts a good key.
-   */
-  failures = 0
   readonly #members: MemberTable
+  readonly #onOverdue: () => void
   /** Applies to the records of all members together. */
   readonly #limits = new RateLimits()
   #announcement: Announcement | undefined
@@ -56,10 +52,11 @@ export class AnnouncedKey {
   /** Whose key we were fetching when `advance` last ran, and when that was. */
   #lastCheck: { readonly announcer: ObservedMember; readonly atMs: number } | undefined
   /** Whether we too saw a need for a new key when we last looked at an announcement. */
-  #isNeeded = false
+  #wasNewKeyNeeded = false
 
-  constructor(members: MemberTable) {
+  constructor(members: MemberTable, onOverdue: () => void) {
     this.#members = members
+    this.#onOverdue = onOverdue
   }
 
   get fetch(): Fetch | undefined {
@@ -73,10 +70,11 @@ export class AnnouncedKey {
 
   /** Replaces the announcement. The next `advance` starts to fetch its key. */
   set(announcement: Announcement): void {
-    // A flood of needless records exceeds our rate of fetches, so little waiting time adds up. Each
-    // one that replaces its author's own therefore counts as a wait too. Needed records do not,
-    // because an honest member announces one key after another when many members leave.
-    if (!this.#isNeeded && announcement.announcer === this.#announcement?.announcer) {
+    // We fetch few of the keys in a flood of needless records, so its author would hardly be blamed
+    // for any waiting. We therefore add a fixed wait whenever a member replaces its own record.
+    // The exception is a record that was needed, because an honest member announces one key after
+    // another when many members leave.
+    if (!this.#wasNewKeyNeeded && announcement.announcer === this.#announcement?.announcer) {
       this.#addWait(announcement.announcer, RESPONSE_TIME_MS)
     }
 
@@ -118,7 +116,7 @@ export class AnnouncedKey {
       return
     }
 
-    this.#isNeeded = isNeeded
+    this.#wasNewKeyNeeded = isNeeded
     this.#blameLastAnnouncer(slowdown, nowMs)
 
     if (this.#fetch === undefined) {
@@ -135,7 +133,7 @@ export class AnnouncedKey {
 
     if (this.#overdueAtMs(slowdown) <= nowMs) {
       this.#waitingSinceMs = NEVER
-      this.failures += 1
+      this.#onOverdue()
     }
 
     if (this.#fetchTimeoutAtMs(slowdown) <= nowMs) {

@@ -19,10 +19,17 @@ import {
   roomKey,
 } from './crypto/schedule.ts'
 import { STEPS_MAX } from './limits.ts'
-import type { KeyGrant } from './messages.ts'
 
 /** Everything that a member needs in order to compute the keys from `step` on. */
-export type ChainSeed = Pick<KeyGrant, 'founders' | 'added' | 'step' | 'secret' | 'presenceSecret'>
+export interface ChainSeed {
+  readonly founders: readonly string[]
+  /** The members that have joined since the epoch began, in order. */
+  readonly added: readonly string[]
+  readonly step: number
+  /** The epoch's secret after the first `step` joins in `added`. */
+  readonly secret: Uint8Array
+  readonly presenceSecret: Uint8Array
+}
 
 export class KeyChain {
   /** The key that encrypts the members' presence. It stays the same for the whole epoch. */

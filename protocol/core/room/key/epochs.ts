@@ -74,6 +74,8 @@ export class Epochs {
   readonly #options: EpochsOptions
   readonly #store: KeyStore
   readonly #announced: AnnouncedKey
+  /** How many announced keys in a row were overdue, or were about to expire when they came. */
+  #failedAnnouncements = 0
   /** A newcomer's request for whichever key is current. */
   #newcomerFetch: Fetch | undefined
   /** The position of the last record that won. */
@@ -87,17 +89,19 @@ export class Epochs {
   /** Set by `excludeOutsiders`, until no outsider holds the current key. */
   #mustExcludeOutsiders = false
   #wakeAtMs = NEVER
-  #count = 0
+  #adoptedCount = 0
 
   constructor(options: EpochsOptions) {
     this.#options = options
     this.#store = options.store
-    this.#announced = new AnnouncedKey(options.members)
+    this.#announced = new AnnouncedKey(options.members, () => {
+      this.#failedAnnouncements += 1
+    })
   }
 
   /** The number of epochs that have been current. */
   get count(): number {
-    return this.#count
+    return this.#adoptedCount
   }
 
   get wakeAtMs(): number {
@@ -252,7 +256,7 @@ export class Epochs {
     // A key that is already due for replacement is useless, and counts as a failure. Otherwise a
     // hostile member could keep the room without a good key, by announcing only such keys.
     if (isExpiring(epoch, nowMs)) {
-      this.#announced.failures += 1
+      this.#failedAnnouncements += 1
     }
   }
 
@@ -267,7 +271,7 @@ export class Epochs {
   }
 
   get #hasTooManyFailedAnnouncements(): boolean {
-    return this.#announced.failures >= FAILED_ANNOUNCEMENTS_MAX
+    return this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX
   }
 
   /** True if we have no key to send under, and the others keep announcing keys that do not help. */
@@ -407,7 +411,7 @@ export class Epochs {
   /** Makes an epoch current, and clears the reasons for a new one that it has resolved. */
   #adopt(epoch: Epoch, nowMs: number): void {
     this.#store.setCurrent(epoch, nowMs)
-    this.#count += 1
+    this.#adoptedCount += 1
     this.#newcomerFetch = undefined
     this.#splitNoticedAtMs = NEVER
 
@@ -417,7 +421,7 @@ export class Epochs {
 
     if (!isExpiring(epoch, nowMs)) {
       this.#ownTurn = undefined
-      this.#announced.failures = 0
+      this.#failedAnnouncements = 0
     }
   }
 }

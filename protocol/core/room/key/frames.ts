@@ -43,7 +43,7 @@ const HEADER_BYTES = 46
 export type FrameHeader = t.Infer<typeof HEADER>
 
 /** A frame whose signature has not been checked. The byte fields are views of the input. */
-export interface Frame {
+export interface SignedFrame {
   readonly header: FrameHeader
   readonly headerBytes: Uint8Array
   readonly body: Uint8Array
@@ -51,7 +51,7 @@ export interface Frame {
 }
 
 /** Splits a frame into its parts. Returns undefined if it is malformed. */
-export function readFrame(bytes: Uint8Array): Frame | undefined {
+export function readFrame(bytes: Uint8Array): SignedFrame | undefined {
   // The shortest body is an authentication tag or a key id, both of which have 16 bytes.
   const signatureOffset = bytes.length - SIZES.compactSignature
   if (signatureOffset < HEADER_BYTES + SIZES.tag) {

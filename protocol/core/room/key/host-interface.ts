@@ -28,6 +28,31 @@ export interface SealRequest extends SendingRule {
   readonly frameKind: FrameKind
 }
 
+/** A member has left. If it `isRevoked`, we at once stop sending under any key that it holds. */
+export interface LeftInput {
+  readonly kind: 'left'
+  readonly member: MemberHash
+  readonly isRevoked: boolean
+  readonly atMs: number
+}
+
+/** Our socket has joined or rejoined the room, and all members have been reported. */
+export interface EnteredInput {
+  readonly kind: 'entered'
+  readonly self: MemberEntry
+  /** Whether we have missed entries of the room's log while we were away. */
+  readonly continuity: Continuity
+  readonly atMs: number
+}
+
+/** An epoch record with a valid signature. Records must arrive in the order of the log. */
+export interface RecordInput {
+  readonly kind: 'record'
+  readonly sender: MemberHash
+  readonly record: EpochRecord
+  readonly position: LogPosition
+}
+
 /**
  * Inputs can reach the machine late, because it starts only once we are in the room. Those that
  * begin a deadline therefore say in `atMs` when the event really happened.
@@ -35,32 +60,13 @@ export interface SealRequest extends SendingRule {
 export type RoomKeyInput =
   /** A member has joined, or its entry has changed. */
   | { readonly kind: 'memberChanged'; readonly entry: MemberEntry }
-  /** A member has left. If it `isRevoked`, we at once stop sending under any key that it holds. */
-  | {
-      readonly kind: 'left'
-      readonly member: MemberHash
-      readonly isRevoked: boolean
-      readonly atMs: number
-    }
-  /** Our socket has joined or rejoined the room, and all members have been reported. */
-  | {
-      readonly kind: 'entered'
-      readonly self: MemberEntry
-      /** Whether we have missed entries of the room's log while we were away. */
-      readonly continuity: Continuity
-      readonly atMs: number
-    }
+  | LeftInput
+  | EnteredInput
   /** Someone who is no longer in the room has been banned or revoked. */
   | { readonly kind: 'outsiderRevoked' }
   /** Our socket is lost. */
   | { readonly kind: 'interrupted'; readonly atMs: number }
-  /** An epoch record with a valid signature. Records must arrive in the order of the log. */
-  | {
-      readonly kind: 'record'
-      readonly sender: MemberHash
-      readonly record: EpochRecord
-      readonly position: LogPosition
-    }
+  | RecordInput
   /** The log has accepted a record that we appended. Each one must be reported, however late. */
   | { readonly kind: 'ownRecord'; readonly record: EpochRecord; readonly position: LogPosition }
   /** Looks up the key of a received frame. The result is `openWith`. */
@@ -71,7 +77,7 @@ export type RoomKeyInput =
   /** A peer asks us for a key. `endpoint` is the identity that its link has authenticated. */
   | {
       readonly kind: 'request'
-      readonly endpoint: MemberEntry['endpoint']
+      readonly endpoint: string
       readonly message: KeyRequest
     }
   /** A member has answered our key request. */

@@ -7,11 +7,12 @@
 // usually a *grant*: the secret of one step, from which we derive the later keys. It lists the
 // chain's *holders*: the *founders* that were in the room when it began, and all who came later.
 
+import type { Random } from '../../base/machine-interface.ts'
 import { KeyChain } from './chain.ts'
 import { hashFounders, presenceKey } from './crypto/schedule.ts'
 import type { Epochs } from './epochs.ts'
 import type { Fetch } from './fetch.ts'
-import type { RoomKeyEffect, RoomKeyOptions } from './host-interface.ts'
+import type { RoomKeyEffect } from './host-interface.ts'
 import type { KeyStore } from './key-store.ts'
 import { FORMER_MEMBERS_MAX } from './limits.ts'
 import type { MemberEntry, MemberTable } from './members.ts'
@@ -20,7 +21,11 @@ import type { OpenRequests } from './open-requests.ts'
 import type { MemberHash } from './types.ts'
 import type { WaitingFrames } from './waiting-frames.ts'
 
-interface KeyFetcherOptions extends Pick<RoomKeyOptions, 'tag' | 'selfHash' | 'random'> {
+interface KeyFetcherOptions {
+  /** Identifies the room, and binds the keys to it. */
+  readonly tag: Uint8Array
+  readonly selfHash: MemberHash
+  readonly random: Random
   readonly members: MemberTable
   readonly store: KeyStore
   readonly epochs: Epochs
@@ -64,7 +69,7 @@ export class KeyFetcher {
    * that member's answer.
    */
   onSettled(to: MemberHash, keyId: string, isDelivered: boolean): void {
-    for (const fetch of this.#fetchesOf(keyId)) {
+    for (const fetch of this.#fetchesForKey(keyId)) {
       if (isDelivered) {
         fetch.onRequestDelivered()
       } else {
@@ -85,7 +90,7 @@ export class KeyFetcher {
     const { wanted } = answer
 
     // We accept keys only from members that we have asked. Usually another one was just faster.
-    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.awaits(from))
+    const fetch = this.#fetchesForKey(wanted).find((candidate) => candidate.awaits(from))
     if (fetch === undefined) {
       return emit({ kind: 'drop', reason: 'stale' })
     }
@@ -102,8 +107,8 @@ export class KeyFetcher {
 
     this.#openRequests.retryAll(nowMs)
 
-    // `source` is the member that announced or used the key. If an earlier key of its never came,
-    // we have suspected it of inventing keys. This one is real, so the suspicion ends.
+    // `source` is the member that announced or used the key. We suspect a member of inventing keys
+    // once one of them has failed to come (open-requests.ts). A real key ends that suspicion.
     const { source } = fetch.options
     if (isAccepted && source !== undefined) {
       this.#openRequests.clearSuspicion(source)
@@ -115,7 +120,7 @@ export class KeyFetcher {
     }
   }
 
-  #fetchesOf(keyId: string): Fetch[] {
+  #fetchesForKey(keyId: string): Fetch[] {
     return this.fetches.filter(({ options }) => options.wanted === keyId)
   }
 

@@ -123,7 +123,7 @@ export class KeyStore {
   }
 
   /** Returns the chain's outsiders, each with the end of its grace period. */
-  #findOutsiders(chain: KeyChain, nowMs: number): Epoch['outsiders'] {
+  #findOutsiders(chain: KeyChain, nowMs: number): Map<MemberHash, number> {
     // If we have not entered the room yet, the grace period of unseen holders counts from now.
     const unseenGraceEndMs = Math.min(this.#unseenGraceEndMs, nowMs + FORMER_HOLDER_MS)
     const outsiders = new Map<string, number>()

@@ -11,7 +11,7 @@ import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { type EpochContext, Epochs } from './epochs.ts'
-import type { RoomKeyEffect, RoomKeyInput, RoomKeyOptions, SendingRule } from './host-interface.ts'
+import type { EnteredInput, LeftInput, RecordInput, RoomKeyEffect, RoomKeyInput, RoomKeyOptions, SendingRule } from './host-interface.ts'
 import { KeyFetcher } from './key-fetcher.ts'
 import { KeyServer } from './key-server.ts'
 import { type Epoch, KeyStore } from './key-store.ts'
@@ -73,7 +73,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#server = new KeyServer(this.#members, this.#store)
     this.#waitingFrames = new WaitingFrames(this.#members)
 
-    const parts = {
+    // Each of the three classes below declares which of these it uses.
+    const dependencies = {
       ...options,
       epochs: this.#epochs,
       frames: this.#waitingFrames,
@@ -86,9 +87,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       emit: (effect: RoomKeyEffect) => this.#effects.push(effect),
     }
 
-    this.#openRequests = new OpenRequests(parts)
-    this.#sealRequests = new SealRequests(parts)
-    this.#fetcher = new KeyFetcher(parts, this.#openRequests)
+    this.#openRequests = new OpenRequests(dependencies)
+    this.#sealRequests = new SealRequests(dependencies)
+    this.#fetcher = new KeyFetcher(dependencies, this.#openRequests)
   }
 
   get #isConnected(): boolean {
@@ -115,7 +116,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   /** Returns the endpoint of a member that is in the room now. */
-  endpointOf(memberHash: MemberHash): string | undefined {
+  findEndpoint(memberHash: MemberHash): string | undefined {
     return this.#members.findPresent(memberHash)?.entry.endpoint
   }
 
@@ -231,7 +232,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   #onMemberLeft(
-    { member: memberHash, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>,
+    { member: memberHash, isRevoked, atMs }: LeftInput,
     nowMs: number,
   ): void {
     // A leave that we learn of when we reconnect may be as old as our interruption.
@@ -259,7 +260,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   /**
    * Catches up with the joins that were reported while we were entering, and restarts all waits.
    */
-  #onEntered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
+  #onEntered(input: EnteredInput, nowMs: number): void {
     const { self, continuity, atMs } = input
     const isNewMembership = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
 
@@ -289,7 +290,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#openRequests.retryAll(nowMs)
   }
 
-  #onRecord(input: Extract<RoomKeyInput, { kind: 'record' }>, nowMs: number): void {
+  #onRecord(input: RecordInput, nowMs: number): void {
     const announcer = this.#members.find(input.sender)
     if (announcer === undefined || this.#self === undefined) {
       return

@@ -10,7 +10,6 @@
 import type { Random } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import type { FrameKey } from './crypto/schedule.ts'
-import type { Epochs } from './epochs.ts'
 import type { RoomKeyEffect, SealRequest, SendingRule } from './host-interface.ts'
 import type { Epoch, KeyStore } from './key-store.ts'
 import { RESEAL_PRESENCE_AFTER_EPOCHS } from './limits.ts'
@@ -23,7 +22,7 @@ interface SealRequestsOptions {
   /** Each frame says which join we had last seen, so that newcomers know if it is for them. */
   readonly log: LogProgress
   /** Counts the epochs that we have gone through so far. */
-  readonly epochs: Pick<Epochs, 'count'>
+  readonly epochs: { readonly count: number }
   readonly random: Random
   /** An epoch may be used for a limited time, which begins with its first use. */
   markUsed(epoch: Epoch, nowMs: number): void
@@ -119,6 +118,5 @@ export class SealRequests {
 
 /** Some frames may only be sealed with a key that no former member holds. */
 export function meetsSendingRule(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
-  const isHeldByFormerMember = epoch.outsiders.size > 0
-  return withoutFormerMembers ? !isHeldByFormerMember : true
+  return !withoutFormerMembers || epoch.outsiders.size === 0
 }

@@ -18,7 +18,7 @@ import {
   type LinkOutcome,
   type OutboxInput,
   RoomOutbox,
-  type SealRequest,
+  type SealEffect,
   UNCONFIRMED_MAX,
 } from '../../../../protocol/core/room/delivery/outbox.ts'
 import type { LinkMessage } from '../../../../protocol/core/room/delivery/outbox-members.ts'
@@ -41,7 +41,7 @@ class Member {
   readonly received: string[] = []
   readonly link: { readonly message: LinkMessage; readonly bytes: Uint8Array }[] = []
   /** The frames in the log that the member has not read yet. */
-  readonly unread: SealRequest[] = []
+  readonly unread: SealEffect[] = []
 
   constructor(name: string) {
     this.inbox = new RoomInbox(name)
@@ -53,8 +53,8 @@ class Room {
   readonly members = new Map<string, Member>()
   readonly outcomes: string[] = []
   /** The frames that Ada has sealed and the edge has not received yet. */
-  readonly appends: SealRequest[] = []
-  readonly log: SealRequest[] = []
+  readonly appends: SealEffect[] = []
+  readonly log: SealEffect[] = []
   outbox = new RoomOutbox(newHandover(0), () => ++this.#draws / 2 ** 32)
   hasKey = true
   #draws = 0
@@ -395,7 +395,7 @@ describe('a large room', () => {
 
   it('submits unconfirmed frames again after a reconnect, and delivers a repeated one once', () => {
     const room = largeRoom().send('one').send('two')
-    room.bob.unread.push(room.appends[0] as SealRequest)
+    room.bob.unread.push(room.appends[0] as SealEffect)
     expect(room.reconnect().settle().bob.received).toEqual(['one', 'two'])
   })
 

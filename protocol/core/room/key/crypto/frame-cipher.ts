@@ -13,7 +13,7 @@ import * as t from '../../../base/codec.ts'
 import { CONTEXTS } from '../../../crypto/contexts.ts'
 import { type AeadKey, type IdentityKey, SIZES, type Suite } from '../../../crypto/suite.ts'
 import type { CompactVerifier } from '../../../identity/compact-signatures.ts'
-import { type Frame, HEADER, ID, pad, unpad } from '../frames.ts'
+import { type SignedFrame, HEADER, ID, pad, unpad } from '../frames.ts'
 import type { FrameContent, LogPosition } from '../types.ts'
 import { cipherKey, type FrameKey } from './schedule.ts'
 
@@ -80,13 +80,13 @@ export class FrameCipher {
     return this.#sign(header, t.encode(ID, presenceId))
   }
 
-  verify(sender: string, verifier: CompactVerifier, frame: Frame): Promise<boolean> {
+  verify(sender: string, verifier: CompactVerifier, frame: SignedFrame): Promise<boolean> {
     const signed = this.#withRoomAndSender(sender, frame.headerBytes, frame.body)
     return verifier.verify(CONTEXTS.roomFrame, signed, frame.signature)
   }
 
   /** Does not check the signature. As with `seal`, the caller may erase the key right away. */
-  async decrypt(sender: string, key: FrameKey, frame: Frame): Promise<Uint8Array | undefined> {
+  async decrypt(sender: string, key: FrameKey, frame: SignedFrame): Promise<Uint8Array | undefined> {
     const { header, headerBytes, body } = frame
     const cipher = await this.#cipherFor(key)
     const opened = await cipher.open(
@@ -123,6 +123,6 @@ export class FrameCipher {
 }
 
 /** Reads the record from a frame of the kind `epoch`. */
-export function readEpochRecord({ header, body }: Frame): EpochRecord {
+export function readEpochRecord({ header, body }: SignedFrame): EpochRecord {
   return { keyId: header.keyId, presenceId: t.decode(ID, body), seen: header.seen }
 }
