@@ -21,7 +21,7 @@ import {
   readEpochRecord,
 } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
-import { type SignedFrame, readFrame } from '../../../protocol/core/room/key/frames.ts'
+import { readFrame, type SignedFrame } from '../../../protocol/core/room/key/frames.ts'
 import {
   RESERVED_BYTES_PER_PEER,
   UNRELIABLE_FRAMES_MAX,

@@ -10,7 +10,7 @@ import {
   presenceKey,
   roomTag,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
-import { type SignedFrame, pad, readFrame, unpad } from '../../../protocol/core/room/key/frames.ts'
+import { pad, readFrame, type SignedFrame, unpad } from '../../../protocol/core/room/key/frames.ts'
 import {
   ROOM_FRAME_OVERHEAD_BYTES,
   ROOM_PLAINTEXT_BYTES_MAX,

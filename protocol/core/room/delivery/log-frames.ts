@@ -15,9 +15,20 @@
 import { LINK_TTL_MS } from '../../link/limits.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
 import { EARLIER_JOIN_SEND_ID } from './handover.ts'
-import { type DataFrame, type LossReport, type Placeholder, RECIPIENT_BYTES_MAX, type Recipient } from './messages.ts'
+import {
+  type DataFrame,
+  type LossReport,
+  type Placeholder,
+  RECIPIENT_BYTES_MAX,
+  type Recipient,
+} from './messages.ts'
 import { memberSequence, type OutboxMember } from './outbox-members.ts'
-import { hasFailedCopy, isCopiedToAll, membersAwaitingAddressed, type RetainedMessage } from './outbox-state.ts'
+import {
+  hasFailedCopy,
+  isCopiedToAll,
+  membersAwaitingAddressed,
+  type RetainedMessage,
+} from './outbox-state.ts'
 
 /** Leaves space in a frame for its other fields. */
 export const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 256
@@ -36,7 +47,7 @@ const EXPIRES_AFTER_MS = LINK_TTL_MS
 export function mayLogData(
   { sendId, route, priorityIndex, number }: RetainedMessage,
   ageMs: number,
-  members: readonly OutboxMember[],
+  members: ReadonlyMap<string, OutboxMember>,
   hasBlockedMember: boolean,
 ): boolean {
   if (route === 'copiesOnly' || ageMs >= EXPIRES_AFTER_MS) {
@@ -52,7 +63,7 @@ export function mayLogData(
 
   const joinedLater = (member: OutboxMember) =>
     memberSequence(member, priorityIndex).firstNumber > number
-  return !hasBlockedMember && !members.some(joinedLater)
+  return !hasBlockedMember && ![...members.values()].some(joinedLater)
 }
 
 /**
@@ -68,10 +79,10 @@ export function dataFrame(message: RetainedMessage, previous: number): DataFrame
 export function frameWithoutData(
   message: RetainedMessage,
   previous: number,
-  members: readonly OutboxMember[],
+  members: ReadonlyMap<string, OutboxMember>,
 ): Placeholder | LossReport {
   // These are the members whose links still carry this message or an earlier one.
-  const awaitingCopy = members.filter((member) => {
+  const awaitingCopy = [...members.values()].filter((member) => {
     // `pending` has what the link still carries, oldest first. Each entry's `after` is the number
     // of the room-wide message that precedes that entry.
     const [oldest] = memberSequence(member, message.priorityIndex).pending

@@ -104,10 +104,10 @@ export class LogWriter {
   }
 
   #chooseContent(message: RetainedMessage, previous: number, nowMs: number): LoggedMessage {
-    const members = [...this.#outbox.members.values()]
+    const { members, waitingCallers } = this.#outbox
 
     // A message does not age while its caller is waiting for it.
-    const ageMs = this.#outbox.waitingCallers.has(message.sendId) ? 0 : nowMs - message.sentAtMs
+    const ageMs = waitingCallers.has(message.sendId) ? 0 : nowMs - message.sentAtMs
 
     return mayLogData(message, ageMs, members, this.#hasBlockedMember)
       ? dataFrame(message, previous)

@@ -45,9 +45,9 @@ import {
 import {
   hasPendingCopy,
   isCopiedToAll,
+  type MessageRoute,
   markDue,
   markLogged,
-  type MessageRoute,
   type OutgoingSequence,
   othersMayLack,
   type RetainedMessage,
@@ -630,10 +630,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 }
 
 /** `frameBytes` is the space that the message would need in a frame of the log. */
-function chooseRoute(
-  members: readonly OutboxMember[],
-  frameBytes: number,
-): MessageRoute {
+function chooseRoute(members: readonly OutboxMember[], frameBytes: number): MessageRoute {
   if (frameBytes > FRAME_DATA_BYTES_MAX) {
     return 'copiesOnly'
   }

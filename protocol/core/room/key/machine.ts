@@ -11,7 +11,15 @@ import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { type EpochContext, Epochs } from './epochs.ts'
-import type { EnteredInput, LeftInput, RecordInput, RoomKeyEffect, RoomKeyInput, RoomKeyOptions, SendingRule } from './host-interface.ts'
+import type {
+  EnteredInput,
+  LeftInput,
+  RecordInput,
+  RoomKeyEffect,
+  RoomKeyInput,
+  RoomKeyOptions,
+  SendingRule,
+} from './host-interface.ts'
 import { KeyFetcher } from './key-fetcher.ts'
 import { KeyServer } from './key-server.ts'
 import { type Epoch, KeyStore } from './key-store.ts'
@@ -231,10 +239,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
-  #onMemberLeft(
-    { member: memberHash, isRevoked, atMs }: LeftInput,
-    nowMs: number,
-  ): void {
+  #onMemberLeft({ member: memberHash, isRevoked, atMs }: LeftInput, nowMs: number): void {
     // A leave that we learn of when we reconnect may be as old as our interruption.
     const leftAtMs = Math.min(atMs, this.#interruptedAtMs)
 

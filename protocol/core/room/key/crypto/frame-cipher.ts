@@ -13,7 +13,7 @@ import * as t from '../../../base/codec.ts'
 import { CONTEXTS } from '../../../crypto/contexts.ts'
 import { type AeadKey, type IdentityKey, SIZES, type Suite } from '../../../crypto/suite.ts'
 import type { CompactVerifier } from '../../../identity/compact-signatures.ts'
-import { type SignedFrame, HEADER, ID, pad, unpad } from '../frames.ts'
+import { HEADER, ID, pad, type SignedFrame, unpad } from '../frames.ts'
 import type { FrameContent, LogPosition } from '../types.ts'
 import { cipherKey, type FrameKey } from './schedule.ts'
 
@@ -86,7 +86,11 @@ export class FrameCipher {
   }
 
   /** Does not check the signature. As with `seal`, the caller may erase the key right away. */
-  async decrypt(sender: string, key: FrameKey, frame: SignedFrame): Promise<Uint8Array | undefined> {
+  async decrypt(
+    sender: string,
+    key: FrameKey,
+    frame: SignedFrame,
+  ): Promise<Uint8Array | undefined> {
     const { header, headerBytes, body } = frame
     const cipher = await this.#cipherFor(key)
     const opened = await cipher.open(
