@@ -126,8 +126,7 @@ export class Peers {
     const kbps = Math.round(peer?.streams.rateKbps ?? 0)
 
     return {
-      // `directAliveAtMs` is undefined unless a direct connection is open.
-      isRelayed: connection?.directAliveAtMs === undefined,
+      isRelayed: !connection?.isDirectOpen,
       roundTripMs: connection?.roundTripMs ?? 0,
       kbps,
     }

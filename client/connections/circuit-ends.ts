@@ -122,5 +122,5 @@ export class CircuitEnds {
 
 /** Returns true if our link to the peer has an open direct connection. */
 export function isDirect(host: FeatureHost, peer: string): boolean {
-  return getLinks(host).find(parseEndpointKey(peer))?.directAliveAtMs !== undefined
+  return getLinks(host).find(parseEndpointKey(peer))?.isDirectOpen ?? false
 }

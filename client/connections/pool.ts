@@ -142,7 +142,7 @@ export class Pool {
   /** Describes the links that are direct, are trying to be, or are forwarded by a third peer. */
   *#reportLinks(): Iterable<LinkReport> {
     for (const link of getLinks(this.#host).all) {
-      const { isUsed, directAliveAtMs } = link
+      const { isUsed, isDirectOpen, directAliveAtMs } = link
       const peer = toEndpointKey(link.endpoint)
       const isForwarded = this.#circuits.has(peer)
 
@@ -153,7 +153,6 @@ export class Pool {
       // Only a direct connection is pinged. For any other link, we report that data has just
       // arrived, so that the manager does not take it for silent.
       const receivedAtMs = directAliveAtMs ?? nowMs()
-      const isDirectOpen = directAliveAtMs !== undefined
       const isUp = isDirectOpen || (isForwarded && link.isReachable)
       yield { peer, isUp, isUsed, receivedAtMs }
     }

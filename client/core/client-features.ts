@@ -20,9 +20,9 @@ export interface ClientFeatures {
 
   /** Tells the features what the application sends with `waypost.channel()`. */
   readonly onSend: SendListener
-  /** Passes a message to the feature that it names. Returns false to report that as absent. */
+  /** Passes a message to its feature. Returns false if the feature counts as absent. */
   receive(from: Endpoint, message: Uint8Array): boolean
-  /** Tells the feature that the message names that the endpoint has not opened it. */
+  /** Handles an endpoint's notice that it has not opened the feature to which we wrote. */
   receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void
   /**
    * Buffers an application's message whose sender is in none of the application's rooms. It is
@@ -63,8 +63,8 @@ export type SendListener = (
 /** Watches a client's links for its reports to the edge. host/report-source.ts implements it. */
 export interface Monitor {
   pathChanged(link: PeerLink): void
-  /**
-   * Records the link's current round-trip time and queue, and counts a failed message if told so.
-   */
-  sampleLink(link: Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>, hasFailed?: boolean): void
+  /** Records the link's round-trip time and queue. `hasFailed` also counts a failed message. */
+  sampleLink(link: LinkSample, hasFailed?: boolean): void
 }
+
+export type LinkSample = Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>

@@ -40,14 +40,20 @@ export interface ClientOptions {
   readonly login?: Login | undefined
   /** The joins that began while the core was still downloading. */
   readonly earlyJoins?: EarlyJoins
-  /**
-   * The option `replace`, which asks the edge to let this identity replace the user's former one.
-   */
-  readonly replace?: ConnectOptions['replace']
+  readonly replace?: ReplaceOption | undefined
   /** Calls `connect()` for a second client, with the same arguments apart from the overrides. */
   connectAgain?(overrides: { [name in keyof ConnectOptions]?: unknown }): Promise<Waypost>
 }
 
+/** The option `replace` of `connect()`. */
+export interface ReplaceOption {
+  /** Asks the edge to let this identity take the place of the user's former one. */
+  readonly identity?: boolean
+  /** What the new identity leaves at the edge for the user's other devices. */
+  readonly note?: Uint8Array
+}
+
+/** The parts that a page's first script opens, before the core has arrived. */
 export interface EarlyParts extends ClientOptions, IdentityInUse {
   /** True if the identity is stored on this device. */
   readonly isPersistent: boolean

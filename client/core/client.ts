@@ -112,13 +112,13 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     this.#stopWatching = [
       watchNetwork(() => {
-        this.#notifyRooms('networkChanged')
+        this.#dispatchToAllRooms('networkChanged')
         this.links.networkChanged()
       }),
-      watchPageHide(() => this.#notifyRooms('pageHidden')),
+      watchPageHide(() => this.#dispatchToAllRooms('pageHidden')),
     ]
 
-    parts.edges.events.add('moved', () => this.#notifyRooms('edgeSwitched'))
+    parts.edges.events.add('moved', () => this.#dispatchToAllRooms('edgeSwitched'))
     parts.edges.events.add('online', this.#scheduleStatusEvent)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
 
@@ -215,7 +215,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * After `edgeSwitched`, the client rejoins its rooms at the new edge, but keeps its direct
    * connections.
    */
-  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
+  #dispatchToAllRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
     for (const { connection } of this.rooms.all) {
       connection.dispatch({ kind })
     }
@@ -243,7 +243,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
 
     // If the client closes before the streams' code has loaded, we only call `finish`.
-    void this.#openStreams().then((streams) => {
+    void this.#ensureStreams().then((streams) => {
       finish() // From here on, the streams' own flow control applies.
       streams.receive(from, bytes)
     }, finish)
@@ -252,7 +252,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   // ---- streams ----------------------------------------------------------------------------------
 
   async openStream(endpoint: Endpoint): Promise<PeerStream> {
-    const streams = await this.#openStreams()
+    const streams = await this.#ensureStreams()
     return streams.openForChannel(endpoint)
   }
 
@@ -260,7 +260,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * All calls wait for the same promise, so that messages stay in order while the code loads.
    * Rejects only if the client has closed.
    */
-  readonly #openStreams = lazy(async () => {
+  readonly #ensureStreams = lazy(async () => {
     // A stream's message may be waiting for this code, and dropping it would corrupt every stream
     // on its link. So we retry the download for as long as the client is open.
     const code = await loadStreams({ retryWhile: () => !this.#isClosed }).catch(() => undefined)
@@ -373,8 +373,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * next `connect()` then derives a new identity, which inherits the stored data.
    */
   #releaseIdentity(error: WaypostError | undefined): Promise<void> {
-    // A conflict for an identity that already has a user means that someone else has signed in.
-    // They must not inherit the data, so we keep that error to ourselves.
+    // A conflict for an identity that already has a user means that another user has signed in.
+    // That user must not inherit the data, so we do not pass the error to `release`.
     const isOtherUser = error?.code === 'identity-conflict' && Boolean(this.api.userId)
     return this.parts.release(isOtherUser ? undefined : error)
   }

@@ -210,8 +210,7 @@ export class TabLinks {
       return
     }
 
-    // Only a link with a direct path has `directAliveAtMs`.
-    const isDirect = getLinks(this.#host).find(from)?.directAliveAtMs !== undefined
+    const isDirect = getLinks(this.#host).find(from)?.isDirectOpen
     const via = isDirect ? 'direct' : 'relay'
     this.#listener.toLeader({ kind: 'frameReceived', link: state.link, via, frame })
   }

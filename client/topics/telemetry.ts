@@ -32,10 +32,11 @@ class TopicLinkReports {
       .map((neighbour) => links.find(neighbour))
       .filter((link) => link !== undefined)
       .filter(({ isReachable }) => isReachable)
-      .map(({ endpoint, directAliveAtMs, roundTripMs }) => {
-        const hasDirectConnection = directAliveAtMs !== undefined
-        return { peer: endpoint.id, direct: hasDirectConnection, roundTripMs }
-      })
+      .map(({ endpoint, isDirectOpen, roundTripMs }) => ({
+        peer: endpoint.id,
+        direct: isDirectOpen,
+        roundTripMs,
+      }))
   }
 }
 

@@ -1,10 +1,11 @@
-// The parts of the client that the feature `users` needs, beyond what every feature gets.
-// `getAccount` gives it the client's login. `getReplacement` lets it replace the client's
-// *identity*, the key pair by which peers know it, for example after that has been stolen.
+// Tells features who the client's user is. `getAccount` gives them the client's login.
+// `getReplacement` deals with changes of the user's *identity*, the key pair by which peers know
+// the client: `users` replaces a stolen identity, and `documents` reads what a former one owned.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, Waypost } from '../api.ts'
 import { getClient } from '../client.ts'
+import type { ReplaceOption } from '../client-parts.ts'
 import { redeemVoucher } from '../edge/voucher.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Login } from '../identity/login.ts'
@@ -12,14 +13,6 @@ import type { IdentityLifecycle, OpenIdentity } from '../identity/open-identity.
 import type { FeatureHost, FeatureIdentity } from './feature-host.ts'
 import { getFeatureName } from './feature-registry.ts'
 import { toFeatureIdentity } from './own-identity.ts'
-
-/** The option `replace` of `connect()`. */
-interface ReplaceOption {
-  /** True if this identity is to take the place of the user's former one. */
-  readonly identity?: boolean
-  /** What the new identity leaves at the edge for the user's other devices. */
-  readonly note?: Uint8Array
-}
 
 export interface Account {
   /** True if the application has passed `token` or `auth` to `connect()`. */
@@ -50,9 +43,7 @@ export interface IdentityReplacement {
   selfAs(identity: Identity): FeatureIdentity
   /** Stores a new identity in place of this one. Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
-  /**
-   * Connects a second client as the new identity, which `replaceIdentity` passes with its storage.
-   */
+  /** Connects a second client as `next`, the new identity that `replaceIdentity` has derived. */
   connectAs(next: OpenIdentity, replace: ReplaceOption | undefined): Promise<Waypost>
 }
 

@@ -14,8 +14,15 @@ import type { PeerLink } from '../link/peer-link.ts'
 /** Maximum total size of the messages that we hold for one sender. */
 const BYTES_PER_SENDER_MAX = 65_536
 
-interface HeldMessages {
-  readonly messages: { bytes: Uint8Array; via: Via; handling: Handling }[]
+interface HeldMessage {
+  readonly bytes: Uint8Array
+  readonly via: Via
+  /** Acknowledges or rejects the message to its sender. */
+  readonly handling: Handling
+}
+
+interface WaitingSender {
+  readonly messages: HeldMessage[]
   readonly timer: ReturnType<typeof setTimeout>
   /** Includes the messages that were rejected for exceeding the limit. */
   totalBytes: number
@@ -23,7 +30,7 @@ interface HeldMessages {
 
 export class EarlyMessages {
   readonly #client: WaypostClient
-  readonly #held = new Map<PeerLink, HeldMessages>()
+  readonly #waiting = new Map<PeerLink, WaitingSender>()
 
   constructor(client: WaypostClient) {
     this.#client = client
@@ -34,19 +41,19 @@ export class EarlyMessages {
    * long.
    */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    const held: HeldMessages = this.#held.get(from) ?? {
+    const sender: WaitingSender = this.#waiting.get(from) ?? {
       messages: [],
       timer: setTimeout(() => this.release(from), STRANGER_WAIT_MS),
       totalBytes: 0,
     }
 
-    this.#held.set(from, held)
-    held.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
+    this.#waiting.set(from, sender)
+    sender.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
 
-    if (held.totalBytes > BYTES_PER_SENDER_MAX) {
+    if (sender.totalBytes > BYTES_PER_SENDER_MAX) {
       rejectAndCount(this.#client, { handling }, 'unwanted')
     } else {
-      held.messages.push({ bytes: bytes.slice(), via, handling })
+      sender.messages.push({ bytes: bytes.slice(), via, handling })
     }
   }
 
@@ -55,15 +62,15 @@ export class EarlyMessages {
    * Its messages are delivered if it is visible, and rejected otherwise.
    */
   release(from: PeerLink): void {
-    const held = this.#held.get(from)
-    if (held === undefined) {
+    const sender = this.#waiting.get(from)
+    if (sender === undefined) {
       return
     }
 
-    this.#held.delete(from)
-    clearTimeout(held.timer)
+    this.#waiting.delete(from)
+    clearTimeout(sender.timer)
 
-    for (const { bytes, via, handling } of held.messages) {
+    for (const { bytes, via, handling } of sender.messages) {
       if (from.isVisible) {
         this.#client.receive(from, bytes, via, handling)
       } else {
@@ -73,7 +80,7 @@ export class EarlyMessages {
   }
 
   close(): void {
-    for (const link of this.#held.keys()) {
+    for (const link of this.#waiting.keys()) {
       this.release(link)
     }
   }

@@ -74,9 +74,10 @@ export async function openEarlyStorage(
 
   let early: EarlyStorage | undefined
   try {
-    early = await unlock(pending, name, database, feature).catch(ignoreStorageFailure)
+    early = await decryptStorage(pending, name, database, feature).catch(ignoreStorageFailure)
     return early
   } finally {
+    // On success, the database stays open until the caller calls `early.close()`.
     if (early === undefined) {
       database.close()
     }
@@ -103,7 +104,7 @@ function hasSettled(promise: Promise<object>): Promise<boolean> {
 }
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
-async function unlock(
+async function decryptStorage(
   pending: PendingClient,
   name: string,
   database: Database,

@@ -116,7 +116,7 @@ export interface FeaturePeers {
  * When the bandwidth is limited, each class of traffic gets a part of it. `share` is the class that
  * a reliable message counts as. Default: `live`.
  */
-interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'share'> {
+export interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'share'> {
   /** Default: true. */
   readonly reliable?: boolean
   /**

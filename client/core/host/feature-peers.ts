@@ -16,12 +16,12 @@ import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import type { WaypostClient } from '../client.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { FeaturePeers } from './feature-host.ts'
+import type { FeaturePeers, PeerSendOptions } from './feature-host.ts'
 
 type Right = keyof typeof DENIED
 
 /** What one feature has registered through `host.peers`. */
-interface Subscriber {
+interface FeatureRegistration {
   readonly connectionHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
   readonly absenceHandlers: ((from: Endpoint) => void)[]
@@ -34,7 +34,7 @@ interface Subscriber {
 /** Passes the messages and the connection changes of a client's links to its features. */
 export class PeerDispatcher {
   readonly #client: WaypostClient
-  readonly #features = new Map<string, Subscriber>()
+  readonly #features = new Map<string, FeatureRegistration>()
   /** The links that we have reported to the features as connected. */
   readonly #connected: Set<PeerLink>
 
@@ -46,7 +46,11 @@ export class PeerDispatcher {
   /** Returns `host.peers` for the feature with this name. */
   addFeature(name: string): FeaturePeers {
     const client = this.#client
-    const feature: Subscriber = { connectionHandlers: [], messageHandlers: [], absenceHandlers: [] }
+    const feature: FeatureRegistration = {
+      connectionHandlers: [],
+      messageHandlers: [],
+      absenceHandlers: [],
+    }
     this.#features.set(name, feature)
 
     return {
@@ -56,28 +60,7 @@ export class PeerDispatcher {
           handler(link, true)
         }
       },
-      send: async (to, bytes, options = {}) => {
-        const {
-          reliable = true,
-          mayHandshake = false,
-          wantsAbsenceNotice,
-          ...linkOptions
-        } = options
-        const link = linkTo(client, to, name)
-        if (link === undefined || !canSend(link, mayHandshake)) {
-          throw unreachableError(to)
-        }
-
-        const message = encodeFeatureMessage({ feature: name, bytes })
-        if (reliable) {
-          const payload = wantsAbsenceNotice ? requestAbsenceNotice(message) : message
-
-          // Under a bandwidth limit, the message counts as live traffic by default.
-          await link.send('service', payload, { share: 'live', ...linkOptions })
-        } else {
-          link.sendDatagram(message)
-        }
-      },
+      send: (to, bytes, options) => this.#send(name, to, bytes, options),
       onMessage: (handler) => {
         feature.messageHandlers.push(handler)
       },
@@ -96,6 +79,29 @@ export class PeerDispatcher {
         feature.isRevealedToBlockedPeers = true
       },
       isBlocked: (peer) => client.links.blocked.has(peer),
+    }
+  }
+
+  async #send(
+    feature: string,
+    to: Endpoint | PeerId,
+    bytes: Uint8Array,
+    options: PeerSendOptions = {},
+  ): Promise<void> {
+    const { reliable = true, mayHandshake = false, wantsAbsenceNotice, ...linkOptions } = options
+    const link = findRecipientLink(this.#client.links, to, feature)
+    if (link === undefined || !canSend(link, mayHandshake)) {
+      throw unreachableError(to)
+    }
+
+    const message = encodeFeatureMessage({ feature, bytes })
+    if (reliable) {
+      const payload = wantsAbsenceNotice ? requestAbsenceNotice(message) : message
+
+      // Under a bandwidth limit, the message counts as live traffic by default.
+      await link.send('service', payload, { share: 'live', ...linkOptions })
+    } else {
+      link.sendDatagram(message)
     }
   }
 
@@ -142,7 +148,7 @@ export class PeerDispatcher {
     return !isBlocked || decoded.feature.isRevealedToBlockedPeers === true
   }
 
-  /** Tells the feature that the message names that the endpoint has not opened it. */
+  /** Handles an endpoint's notice that it has not opened the feature to which we wrote. */
   receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void {
     const feature = this.#decode(message)?.feature
     if (feature !== undefined && this.#admit(feature, from)) {
@@ -153,7 +159,7 @@ export class PeerDispatcher {
   }
 
   /** Returns undefined if the message is malformed, or names a feature that we do not have. */
-  #decode(message: Uint8Array): { feature: Subscriber; bytes: Uint8Array } | undefined {
+  #decode(message: Uint8Array): { feature: FeatureRegistration; bytes: Uint8Array } | undefined {
     const decoded = tryDecodeFeatureMessage(message)
     if (decoded === undefined) {
       this.#client.dropped('malformed')
@@ -165,7 +171,7 @@ export class PeerDispatcher {
   }
 
   /** Returns true if the endpoint may use the feature. Otherwise, counts a dropped message. */
-  #admit({ requiredRight }: Subscriber, from: Endpoint): boolean {
+  #admit({ requiredRight }: FeatureRegistration, from: Endpoint): boolean {
     if (requiredRight === undefined || hasRight(this.#client.links, from, requiredRight)) {
       return true
     }
@@ -208,14 +214,15 @@ function canSend(link: PeerLink, mayHandshake: boolean): boolean {
   return link.isReachable || (mayHandshake && link.via !== undefined)
 }
 
+/** The label under which a feature's streams are opened and received. */
 export const streamLabel = (feature: string) => `waypost/${feature}`
 
 /**
  * Returns the link to an endpoint, or to a peer's best endpoint. An invalid peer id causes an
  * error, whose message names the feature.
  */
-export function linkTo(
-  { links }: WaypostClient,
+export function findRecipientLink(
+  links: Links,
   to: Endpoint | PeerId,
   feature: string,
 ): PeerLink | undefined {

@@ -1,6 +1,8 @@
-// Connects features to one client. The registry creates the `FeatureHost` through which each
-// feature uses the client. In the other direction, the client reports its events to the registry,
-// which passes each of them to the features, or to the helper that is responsible for it.
+// Connects features to one client, in both directions:
+//
+// - Features call the functions at the top of this file, above all `getFeatureHost`.
+// - The client calls its `FeatureRegistry`, which it knows as `client.features`. The registry
+//   passes each event on to the features, or to the helper that is responsible for it.
 //
 // A *link* is the connection to one *endpoint*, which is a running client of a peer.
 
@@ -72,7 +74,7 @@ export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
   return getClient(host.waypost).hasFeature(feature)
 }
 
-/** A client gets its registry when the first feature opens. */
+/** Returns the client's registry. The first call creates it, and sets `client.features`. */
 export function getRegistry(client: WaypostClient): FeatureRegistry {
   if (client.features instanceof FeatureRegistry) {
     return client.features
@@ -120,7 +122,12 @@ class FeatureRegistry implements ClientFeatures {
   // ---- hosts and extensions ---------------------------------------------------------------------
 
   getHost(name: string): FeatureHost {
-    const host = this.#hosts.get(name) ?? this.#createHost(name)
+    const existing = this.#hosts.get(name)
+    if (existing !== undefined) {
+      return existing
+    }
+
+    const host = this.#createHost(name)
     this.#hosts.set(name, host)
     featureNames.set(host, name)
 
@@ -249,8 +256,16 @@ class FeatureRegistry implements ClientFeatures {
     this.#peers.pathChanged(link)
   }
 
-  // The next three keep members whose key is not their user's out of rooms. The client calls them
-  // through this class so that a page without features does not download impostors.ts.
+  membersChanged(): void {
+    for (const listener of this.#memberListeners) {
+      listener()
+    }
+  }
+
+  // ---- members whose key is not their user's ----------------------------------------------------
+
+  // The client calls impostors.ts through this class, so that a page without features does not
+  // download that file.
 
   verifyMember(room: RoomRelay, member: KnownMember): void {
     verifyMember(this.#client, room, member)
@@ -264,11 +279,7 @@ class FeatureRegistry implements ClientFeatures {
     updateUnapproved(this.#client, roomName, member)
   }
 
-  membersChanged(): void {
-    for (const listener of this.#memberListeners) {
-      listener()
-    }
-  }
+  // ---- closing ----------------------------------------------------------------------------------
 
   /** Tells the features that the client is closing. */
   abort(cause?: unknown): void {

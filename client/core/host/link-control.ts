@@ -44,11 +44,14 @@ export interface LinkControl {
 /** Our end of a circuit. */
 export interface CircuitEnd {
   /** Call this with the bytes that the other end has passed to its `forward`. */
-  receive: Circuit['receive']
+  receive(kind: 'relay' | 'signal', bytes: Uint8Array): void
   /** Call this once the other end has answered, with a callback for when the circuit stalls. */
-  confirm: Circuit['confirm']
-  /** A direct connection that was made through the circuit stays open. */
-  close: Circuit['close']
+  confirm(onStall: () => void): void
+  /**
+   * A direct connection that was made through the circuit stays open. Pass `isCutOff` if the
+   * forwarder has stopped forwarding.
+   */
+  close(isCutOff?: boolean): void
 }
 
 export interface LinkView {
@@ -57,6 +60,8 @@ export interface LinkView {
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly hasOrAwaitsDirect: boolean
+  /** True if a direct connection is open. */
+  readonly isDirectOpen: boolean
   /**
    * When the direct connection was last known to be alive. Undefined unless it is open. An idle
    * link is rarely pinged, so it counts as alive right now unless a ping has failed.
@@ -92,7 +97,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     },
     close: (endpoint) => {
       const link = links.findByEndpoint(endpoint)
-      if (link !== undefined && !toLinkView(link, client).isUsed) {
+      if (link !== undefined && !isLinkUsed(link, client)) {
         links.end(link)
       }
     },
@@ -129,19 +134,25 @@ function mayOpenCircuit(
   return isSamePeer && (!hasPath || isCutOff)
 }
 
-function toLinkView(link: PeerLink, { links, rooms, streams }: WaypostClient): LinkView {
-  const { isReachable, hasDirectConnection, roundTripMs, connectionId } = link
-  const isUsedByRoom = [...rooms.all].some(
-    (room) => room.keepsLinksInUse && room.connection.machine.roster.get(connectionId),
-  )
-  const hasStreams = (streams?.count(link) ?? 0) > 0
+function toLinkView(link: PeerLink, client: WaypostClient): LinkView {
+  const directAliveAtMs = client.links.direct?.receivedAtMs(link)
 
   return {
     endpoint: link,
-    isReachable,
-    hasOrAwaitsDirect: hasDirectConnection,
-    roundTripMs,
-    directAliveAtMs: links.direct?.receivedAtMs(link),
-    isUsed: link.isVisible || isUsedByRoom || hasStreams,
+    isReachable: link.isReachable,
+    hasOrAwaitsDirect: link.hasDirectConnection,
+    isDirectOpen: directAliveAtMs !== undefined,
+    roundTripMs: link.roundTripMs,
+    directAliveAtMs,
+    isUsed: isLinkUsed(link, client),
   }
+}
+
+function isLinkUsed(link: PeerLink, { rooms, streams }: WaypostClient): boolean {
+  const isUsedByRoom = [...rooms.all].some(
+    (room) => room.keepsLinksInUse && room.connection.machine.roster.get(link.connectionId),
+  )
+  const hasStreams = (streams?.count(link) ?? 0) > 0
+
+  return link.isVisible || isUsedByRoom || hasStreams
 }

@@ -73,39 +73,41 @@ export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
  * links.
  */
 export function listLinksByRoom(client: WaypostClient, edgeHandler: string): RoomLinks[] {
-  // `byName` lacks the rooms that we are leaving, and those that a feature uses exclusively. Of the
-  // latter, we list only the groups, in which the subscribers of a topic meet.
+  // `byName` has the rooms that can be shared, apart from those that we are leaving. Of the rooms
+  // that a feature uses exclusively, we add only the groups in which a topic's subscribers meet.
   const { byName, all } = client.rooms
   const topicGroups = [...all].filter(({ name }) => name.startsWith(GROUP_PREFIX))
   const connections = [...byName.values(), ...topicGroups].map(({ connection }) => connection)
 
   // The edge assigns us an address when it accepts our join.
   const joined = connections.filter(({ machine }) => machine.address !== undefined)
-  return joined.map((connection) => toRoomLinks(connection, client, edgeHandler))
+  return joined.map((connection) => ({
+    name: connection.name,
+    links: listMemberLinks(connection, client.links.all.values()),
+    sendToEdge: (bytes) => sendToEdge(connection, edgeHandler, bytes),
+  }))
 }
 
-function toRoomLinks(
-  connection: RoomConnection,
-  { links }: WaypostClient,
-  edgeHandler: string,
-): RoomLinks {
-  const { name, machine } = connection
-  return {
-    name,
-    links: [...links.all.values()].flatMap((link) => {
-      const { connectionId } = link
-      const member = machine.canReach(connectionId) ? machine.roster.get(connectionId) : undefined
-      if (member === undefined) {
-        return []
-      }
-
-      const { id: peer, roundTripMs } = link
-      const via = link.isReachable ? link.via : undefined
-      return [{ peer, address: member.address, via, roundTripMs, ...measureLinkQuality(link) }]
-    }),
-    sendToEdge: (bytes) => {
-      machine.outgoing.pushUrgent(encodeFeatureMessage({ feature: edgeHandler, bytes }))
-      connection.dispatch({ kind: 'endOfTurn' }) // This flushes the socket's queue.
-    },
+/** Returns the links to those members of the room that its socket can reach. */
+function listMemberLinks({ machine }: RoomConnection, links: Iterable<PeerLink>): RoomLink[] {
+  const memberLinks: RoomLink[] = []
+  for (const link of links) {
+    const member = machine.roster.get(link.connectionId)
+    if (member !== undefined && machine.canReach(link.connectionId)) {
+      memberLinks.push({
+        peer: link.id,
+        address: member.address,
+        via: link.isReachable ? link.via : undefined,
+        roundTripMs: link.roundTripMs,
+        ...measureLinkQuality(link),
+      })
+    }
   }
+
+  return memberLinks
+}
+
+function sendToEdge(connection: RoomConnection, edgeHandler: string, bytes: Uint8Array): void {
+  connection.machine.outgoing.pushUrgent(encodeFeatureMessage({ feature: edgeHandler, bytes }))
+  connection.dispatch({ kind: 'endOfTurn' }) // This flushes the socket's queue.
 }

@@ -1,8 +1,9 @@
 // Implements the `open…` functions of features, so that they all share, wait, fail and close in the
-// same way.
+// same way. If an application opens the topic 'news' twice, there are:
 //
-// All calls with the same key share one `Resource`, which has the state, and one *instance* of the
-// feature's own class, such as a topic. Each call gets a *handle* of its own on them.
+// - one *instance* of the feature's own class, which subscribes to the topic;
+// - one `Resource`, through which that instance reports its state and events;
+// - two *handles*, one for each call. The resource ends when both have closed.
 
 import type { Handle, HandleEvents } from '../api.ts'
 import { type HandleWithEvents, OpenHandle } from '../base/handles.ts'
@@ -61,7 +62,7 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
   const call = new OpenCall(getResources<Events>(host), options)
 
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
-  const timeoutError = () => call.resource?.timeoutError?.(timeoutMs)
+  const timeoutError = () => call.explainTimeout(timeoutMs)
 
   // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
   return within(`opening ${title}`, { timeoutMs, signal, closed, timeoutError }, (callSignal) =>
@@ -71,12 +72,12 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
 
 /** One call of `openHandle`. */
 class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
-  /** The resource that this call is waiting for, once it knows which. */
-  resource: Resource<Events> | undefined
   readonly #resources: Map<string, Resource<Events>>
   readonly #options: OpenOptions<Events, Instance, Api>
   readonly #settings: Settings
   readonly #key: Promise<string>
+  /** The resource that this call is waiting for, once it knows which. */
+  #awaitedResource: Resource<Events> | undefined
 
   constructor(
     resources: Map<string, Resource<Events>>,
@@ -86,9 +87,17 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
     this.#options = options
     this.#settings = toComparableSettings(options)
     this.#key = Promise.resolve(options.key ?? DEFAULT_KEY)
-    this.#key.catch(() => {}) // `run` awaits it, unless the call fails before that.
+
+    // A call that is cancelled before `run` never awaits the key. Avoid an unhandled rejection.
+    this.#key.catch(() => {})
   }
 
+  /** Returns the feature's own error for a timeout, if it knows why opening takes so long. */
+  explainTimeout(timeoutMs: number | undefined): Error | undefined {
+    return this.#awaitedResource?.timeoutError?.(timeoutMs)
+  }
+
+  /** Adds a handle to the key's resource. The loop repeats if another caller's `create` fails. */
   async run(signal: AbortSignal): Promise<Api & HandleWithEvents<Events>> {
     const key = await this.#key
 
@@ -102,7 +111,7 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
 
       const existing = this.#findResource(key)
       const resource = existing ?? this.#addResource(key)
-      this.resource = resource
+      this.#awaitedResource = resource
       const handle = this.#addHandle(resource, signal)
 
       try {

@@ -7,7 +7,7 @@ import { ClientStreams } from '../channels/client-streams.ts'
 import { getClient } from '../client.ts'
 import type { WaypostStream } from '../streams/stream.ts'
 import type { FeatureHost } from './feature-host.ts'
-import { linkTo, streamLabel, unreachableError } from './feature-peers.ts'
+import { findRecipientLink, streamLabel, unreachableError } from './feature-peers.ts'
 import { getFeatureName } from './feature-registry.ts'
 
 /**
@@ -24,7 +24,7 @@ export function openStream(
 ): WaypostStream {
   const client = getClient(host.waypost)
   const feature = getFeatureName(host)
-  const link = linkTo(client, to, feature)
+  const link = findRecipientLink(client.links, to, feature)
   if (link === undefined) {
     throw unreachableError(to)
   }

@@ -4,13 +4,13 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import type { WaypostClient } from '../client.ts'
+import type { ClientParts } from '../client-parts.ts'
 import { featureSecret } from '../identity/feature-secret.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { FeatureIdentity } from './feature-host.ts'
 
 export function toFeatureIdentity(
-  { suite, network, isPersistent }: WaypostClient['parts'],
+  { suite, network, isPersistent }: ClientParts,
   identity: Identity,
   feature: string,
 ): FeatureIdentity {
@@ -26,19 +26,23 @@ export function toFeatureIdentity(
     key: {
       publicKey: key.publicKey,
       preimage: key.preimage,
-      sign: async (context, message) => key.sign(checkContext(context), message),
-      signCompact: async (context, message) => key.signCompact(checkContext(context), message),
+      sign: async (context, message) => {
+        throwIfReserved(context)
+        return key.sign(context, message)
+      },
+      signCompact: async (context, message) => {
+        throwIfReserved(context)
+        return key.signCompact(context, message)
+      },
     },
     secret: (use) => featureSecret(suite, rootSecret, { feature, network, use }),
   }
 }
 
-function checkContext(context: Uint8Array): Uint8Array {
+function throwIfReserved(context: Uint8Array): void {
   if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context))) {
     throw new RangeError(
       'sign: this context is reserved for the core; define a separate context for the feature',
     )
   }
-
-  return context
 }

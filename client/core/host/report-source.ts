@@ -6,7 +6,7 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'
 import type { LinkVia } from '../base/endpoint.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import type { Monitor } from '../client-features.ts'
+import type { LinkSample } from '../client-features.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions } from '../extensions.ts'
@@ -46,7 +46,7 @@ export interface ReportWatcher {
   /** `path` is undefined while the link cannot carry messages. */
   pathChanged(connectionId: string, path: LinkVia | undefined): void
   /** Asks for a sample of the link's delay and queue, whenever it sends or changes its path. */
-  sampleLink: Monitor['sampleLink']
+  sampleLink(link: LinkSample, hasFailed?: boolean): void
 }
 
 /** `edgeHandler` names the code in a room's Durable Object that receives the reports. */

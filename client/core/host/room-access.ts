@@ -9,7 +9,7 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Listeners } from '../base/listeners.ts'
-import { admitContent as afterJoinIfMaySend } from '../channels/admit-content.ts'
+import { admitContent } from '../channels/admit-content.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import type { RoomView } from '../room/room-view.ts'
 
@@ -48,13 +48,16 @@ export interface RoomAccess {
    * Lets the feature emit a room event from a member, once the application has seen that member
    * join. Does nothing if the member lacks the right to send.
    */
-  emitFrom(
-    member: Endpoint,
-    emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer<Fields>) => void,
-  ): void
+  emitFrom(member: Endpoint, emit: EmitCallback): void
   /** Like `emitFrom`, but for local events about a member, which need no right to send. */
-  emitAbout: RoomAccess['emitFrom']
+  emitAbout(member: Endpoint, emit: EmitCallback): void
 }
+
+/** Emits an event on the room's `listeners`. `peer` is the member as the application sees it. */
+type EmitCallback = (
+  listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>,
+  peer: Peer<Fields>,
+) => void
 
 /** Access through the `Room` object that the application has passed to a feature. */
 export interface ApplicationRoom extends RoomAccess {
@@ -113,8 +116,9 @@ export function createRoomAccess(
     exclude: (isExcluded) => view?.tracker.exclude(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {
+        // Like `afterJoin`, `admitContent` waits for the member's join. It also checks its right.
         const countDrop = () => client.dropped('not-allowed')
-        afterJoinIfMaySend(view, member, (peer) => emit(view.shared, peer), countDrop)
+        admitContent(view, member, (peer) => emit(view.shared, peer), countDrop)
       }
     },
     emitAbout: (member, emit) => {

@@ -49,7 +49,7 @@ export interface MemberSelection {
 
 export class SelectiveMeeting extends Meeting {
   readonly #selection: MemberSelection
-  /** The result of `accept` for each member. It is undefined if that call has failed. */
+  /** The result of `accept` for each member. A failed call gives undefined, which refuses it. */
   readonly #acceptance = new WeakMap<KnownMember, Promise<boolean | undefined>>()
   /** The members whose arrival we have passed on to the room. */
   readonly #linkedMembers = new WeakSet<KnownMember>()
