@@ -13,10 +13,11 @@ import {
   type IceServers,
 } from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
-import { interfaceHosts, PublicIp } from './local-addresses.ts'
+import { interfaceHosts } from './local-addresses.ts'
 import { NatProbe } from './nat-probe.ts'
 import { NodePath } from './node-path.ts'
 import { PortMapping } from './port-mapping.ts'
+import { PublicIp } from './public-ip.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
 import { TcpListener } from './tcp-listener.ts'
 
@@ -146,8 +147,8 @@ export class NodeConnector implements Connector, Transports {
     return this.natProbe.detect(stunUrls)
   }
 
-  create(pathId: number, servers: IceServers, listener: DirectPathHost): NodePath {
-    const path = new NodePath(pathId, servers, listener, this)
+  create(pathId: number, servers: IceServers, pathHost: DirectPathHost): NodePath {
+    const path = new NodePath(pathId, servers, pathHost, this)
     this.#paths.add(path)
     return path
   }

@@ -3,13 +3,18 @@
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { checkOptions } from '../core/index.ts'
 import type { FindPeersOptions, PeerSource } from './api.ts'
-import type { NodeConnector } from './connector.ts'
+
+/** How the client was set up by `connect`. */
+interface ClientSetup {
+  readonly hasToken: boolean
+  readonly hasTcp: boolean
+}
 
 /** Throws a TypeError if the arguments are invalid, or do not suit the client's own options. */
 export function checkFindPeers(
-  connector: NodeConnector,
   name: string,
   options: FindPeersOptions,
+  client: ClientSetup,
 ): void {
   if (typeof name !== 'string' || name === '') {
     throw new TypeError(
@@ -46,14 +51,14 @@ export function checkFindPeers(
     throw new TypeError('findPeers: accept must be a function')
   }
 
-  if (connector.options.token !== undefined && accept === undefined) {
+  if (client.hasToken && accept === undefined) {
     throw new TypeError(
       'findPeers: discovered peers present no token, so a client with a token must set `accept`',
     )
   }
 
   const needsTcp = Boolean(mdns || dht || dns || list || sources)
-  if (needsTcp && connector.tcpListener === undefined) {
+  if (needsTcp && !client.hasTcp) {
     throw new TypeError(
       'findPeers: every source except the edge needs TCP; leave out `tcp: false` and `relayOnly`',
     )

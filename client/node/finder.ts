@@ -4,7 +4,7 @@
 // meets peers in a hidden room at the edge.
 //
 // An endpoint (one running client of a peer) that we meet in either way is a *candidate*. It is
-// *found*, and revealed to the application, once it has proved to group-members.ts that it knows
+// *verified*, and revealed to the application, once it has proved to group-members.ts that it knows
 // the group's name. Publicly, a group is known only by a tag that is derived from that name.
 
 import { addressText } from '../../protocol/node/addresses.ts'
@@ -59,20 +59,23 @@ export class Finder {
 
   constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
     const { host } = connector
-    checkFindPeers(connector, name, options)
+    checkFindPeers(name, options, {
+      hasToken: connector.options.token !== undefined,
+      hasTcp: connector.tcpListener !== undefined,
+    })
     host.signal.throwIfAborted()
 
     this.#host = host
     this.#options = options
     this.#key = new GroupKey(host.self.network, name)
 
-    const openGroups = getOpenGroups(host).byTag
+    const openGroups = getOpenGroups(host)
     if (openGroups.has(this.#key.tagText)) {
       throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
     }
 
     this.#members = this.#createMembers()
-    openGroups.set(this.#key.tagText, { members: this.#members, close: () => this.#close() })
+    openGroups.add(this.#key.tagText, { members: this.#members, close: () => this.#close() })
 
     this.#introductions = this.#createIntroductions(connector)
     this.#dialler = this.#createDialler()
@@ -100,7 +103,7 @@ export class Finder {
   #createIntroductions(connector: NodeConnector): Introductions {
     return new Introductions(connector, this.#key.tag, {
       mayAdd: (id) => this.#members.mayAdd(id),
-      isVerified: (endpoint) => this.#members.isFound(endpoint),
+      isVerified: (endpoint) => this.#members.isVerified(endpoint),
       onIntroduced: (endpoint, source) =>
         this.#members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
@@ -108,10 +111,10 @@ export class Finder {
 
   #createDialler(): MachineRunner<DiallerInput<Endpoint>, DiallerEffect> {
     const isWanted = (endpoint: Endpoint) =>
-      endpoint.id !== this.#host.self.id && !this.#members.isFound(endpoint)
+      endpoint.id !== this.#host.self.id && !this.#members.isVerified(endpoint)
 
     const dialler = new Dialler({ isWanted, random: Math.random })
-    return new MachineRunner(dialler, (effect) => this.#perform(effect))
+    return new MachineRunner(dialler, (effect) => this.#performDiallerEffect(effect))
   }
 
   #createMdns({ tcpListener }: NodeConnector): Mdns | undefined {
@@ -227,7 +230,7 @@ export class Finder {
     this.#dialler.dispatch({ kind: 'wake' })
   }
 
-  #perform(effect: DiallerEffect): void {
+  #performDiallerEffect(effect: DiallerEffect): void {
     switch (effect.kind) {
       case 'dial':
         void this.#dial(effect.attempt)
@@ -281,7 +284,7 @@ export class Finder {
     }
 
     this.#closing.abort()
-    getOpenGroups(this.#host).byTag.delete(this.#key.tagText)
+    getOpenGroups(this.#host).remove(this.#key.tagText)
 
     for (const timer of this.#timers) {
       clearInterval(timer)

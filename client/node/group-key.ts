@@ -5,6 +5,9 @@ import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import type { Endpoint } from '../core/index.ts'
 import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
 
+/** A group's tag is also the key by which the TCP listener routes incoming sockets to it. */
+export const TAG_BYTES = ROUTING_KEY_BYTES
+
 export class GroupKey {
   readonly tag: Buffer
   readonly #key: Buffer
@@ -13,7 +16,7 @@ export class GroupKey {
     this.#key = createHash('sha256')
       .update(JSON.stringify(['waypost/1 node group', network, name]))
       .digest()
-    this.tag = this.#mac('tag').subarray(0, ROUTING_KEY_BYTES)
+    this.tag = this.#mac('tag').subarray(0, TAG_BYTES)
   }
 
   get tagText(): string {

@@ -2,7 +2,7 @@
 // prove that they know the group's name, and only then is the peer revealed to the application.
 //
 // An endpoint is one running client of a peer, and a link is our encrypted connection to it. An
-// endpoint is a "candidate" until its proof arrives, and "found" from then until its link breaks.
+// endpoint is a *candidate* until its proof arrives, and then *verified* until its link breaks.
 //
 // A message is `tag ‖ kind ‖ proof`. The tag identifies the group without revealing its name.
 
@@ -12,11 +12,10 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
 import type { NodePeer } from './api.ts'
-import type { GroupKey } from './group-key.ts'
-import { ROUTING_KEY_BYTES as TAG_BYTES } from './tcp-listener.ts'
+import { type GroupKey, TAG_BYTES } from './group-key.ts'
 
 /** Maximum number of peers per finder. Further peers are ignored. */
-const FOUND_PEERS_MAX = 256
+const VERIFIED_PEERS_MAX = 256
 
 /**
  * An endpoint that may belong to the group. We send it our proof of membership as soon as its link
@@ -51,7 +50,7 @@ export class GroupMembers {
   readonly #owner: MembersOwner
   /** Both maps are keyed by connection id. */
   readonly #candidates = new Map<string, Candidate>()
-  readonly #found = new Map<string, NodePeer & Endpoint>()
+  readonly #verified = new Map<string, NodePeer & Endpoint>()
 
   constructor(host: FeatureHost, key: GroupKey, owner: MembersOwner) {
     this.#host = host
@@ -60,13 +59,13 @@ export class GroupMembers {
   }
 
   get peers(): readonly NodePeer[] {
-    return [...this.#found.values()]
+    return [...this.#verified.values()]
   }
 
   /** Returns true if there is room for this peer, and nothing rules it out. */
   mayAdd(id: PeerId): boolean {
     const { self, peers } = this.#host
-    const isFull = this.#found.size >= FOUND_PEERS_MAX
+    const isFull = this.#verified.size >= VERIFIED_PEERS_MAX
     if (isFull || id === self.id || peers.isBlocked(id)) {
       return false
     }
@@ -74,8 +73,8 @@ export class GroupMembers {
     return this.#owner.isAccepted(id)
   }
 
-  isFound({ id, connectionId }: Endpoint): boolean {
-    return this.#found.get(connectionId)?.id === id
+  isVerified({ id, connectionId }: Endpoint): boolean {
+    return this.#verified.get(connectionId)?.id === id
   }
 
   /**
@@ -121,16 +120,16 @@ export class GroupMembers {
     }
   }
 
-  /** Forgets the found peers, without reporting that they have left. */
+  /** Forgets the verified peers, without reporting that they have left. */
   clear(): void {
-    this.#found.clear()
+    this.#verified.clear()
   }
 
   /** Sends our proof when a candidate's link starts to work. Removes a peer whose link broke. */
   reviewLink({ connectionId }: Endpoint): void {
     const candidate = this.#candidates.get(connectionId)
-    const found = this.#found.get(connectionId)
-    const endpoint = found ?? candidate?.endpoint
+    const verified = this.#verified.get(connectionId)
+    const endpoint = verified ?? candidate?.endpoint
     if (endpoint === undefined || this.#owner.closed.aborted) {
       return
     }
@@ -149,9 +148,9 @@ export class GroupMembers {
       candidate.isProofSent = false
     }
 
-    if (found !== undefined) {
-      this.#found.delete(connectionId)
-      this.#owner.onLeave(found)
+    if (verified !== undefined) {
+      this.#verified.delete(connectionId)
+      this.#owner.onLeave(verified)
     }
   }
 
@@ -183,9 +182,9 @@ export class GroupMembers {
       return
     }
 
-    // The application's `accept` is called only for a peer that we have not found yet.
+    // The application's `accept` is called only for a peer that we have not verified yet.
     const isProof = this.#key.isProof(proof, from, this.#host.self)
-    const isMember = isProof && (this.isFound(from) || this.mayAdd(from.id))
+    const isMember = isProof && (this.isVerified(from) || this.mayAdd(from.id))
     if (!isMember) {
       return this.#host.report.dropped('not-a-member')
     }
@@ -194,7 +193,7 @@ export class GroupMembers {
       this.#sendProof(from, REPLY)
     }
 
-    if (!this.isFound(from) && this.#isReachable(from)) {
+    if (!this.isVerified(from) && this.#isReachable(from)) {
       this.#addPeer(from)
     }
   }
@@ -203,7 +202,7 @@ export class GroupMembers {
     const source = this.#candidates.get(connectionId)?.source ?? 'incoming'
     const peer = { id, connectionId, source }
 
-    this.#found.set(connectionId, peer)
+    this.#verified.set(connectionId, peer)
     this.#owner.onVerified(peer)
 
     // Let the application use the link, and start a direct connection if it is still relayed.

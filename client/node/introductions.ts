@@ -14,10 +14,10 @@ import type { Address } from '../../protocol/node/addresses.ts'
 import { VERIFY_MS } from '../../protocol/node/limits.ts'
 import { type Endpoint, nowMs } from '../core/index.ts'
 import { HandshakeLimit } from '../core/internals.ts'
-import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
-import { SocketCircuits } from './socket-circuits.ts'
-import { ROUTING_KEY_BYTES as TAG_BYTES } from './tcp-listener.ts'
+import { TAG_BYTES } from './group-key.ts'
+import { type CircuitConnector, SocketCircuits } from './socket-circuits.ts'
+import type { TcpListener } from './tcp-listener.ts'
 
 /**
  * Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is
@@ -35,27 +35,26 @@ export interface IntroductionsOwner {
   onIntroduced(endpoint: Endpoint, source: string): void
 }
 
-type Connector = Pick<NodeConnector, 'host' | 'tcpListener' | 'rememberAddress' | 'forgetAddress'>
-
-interface OpenSocket {
-  readonly socket: FrameSocket
-  /** Who the other end claims to be. Undefined until its introduction has arrived. */
-  endpoint: Endpoint | undefined
+interface IntroductionsConnector extends CircuitConnector {
+  /** Undefined if TCP is off. */
+  readonly tcpListener: TcpListener | undefined
 }
 
 export class Introductions {
-  readonly #connector: Connector
+  readonly #connector: IntroductionsConnector
   readonly #groupTag: Uint8Array
   readonly #owner: IntroductionsOwner
   readonly #ownIntroduction: Uint8Array
   readonly #sockets = new Set<FrameSocket>()
+  /** Who the other end of a socket claims to be, once its introduction has arrived. */
+  readonly #claims = new WeakMap<FrameSocket, Endpoint>()
   /** Sockets whose peers are not verified, the oldest first. */
   readonly #unverified = new Set<FrameSocket>()
   readonly #circuits: SocketCircuits
   readonly #handshakeLimit = new HandshakeLimit(nowMs)
   readonly #stopExpecting: (() => void) | undefined
 
-  constructor(connector: Connector, tag: Uint8Array, owner: IntroductionsOwner) {
+  constructor(connector: IntroductionsConnector, tag: Uint8Array, owner: IntroductionsOwner) {
     const { bytes: peerIdBytes, session: connectionIdBytes } = connector.host.self
     this.#connector = connector
     this.#groupTag = tag
@@ -74,19 +73,18 @@ export class Introductions {
   dial(address: Address, source: string): Promise<Endpoint> {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
-    const open: OpenSocket = { socket, endpoint: undefined }
     this.#track(socket)
-    this.#closeUnlessVerifiedInTime(open)
+    this.#closeUnlessVerifiedInTime(socket)
 
     // These handlers serve only until the first frame. `attach` then replaces them.
     socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER_MESSAGE))
     socket.onFrame = (kind, payload) => {
       const endpoint = kind === 'introduction' ? this.#parseIntroduction(payload) : undefined
-      open.endpoint = endpoint
-
       if (endpoint === undefined) {
         return socket.close()
       }
+
+      this.#claims.set(socket, endpoint)
 
       if (address.id !== undefined && address.id !== endpoint.id) {
         reject(new Error(`a different peer answered at this address: ${endpoint.id}`))
@@ -138,7 +136,8 @@ export class Introductions {
     }
 
     this.#track(socket)
-    this.#closeUnlessVerifiedInTime({ socket, endpoint })
+    this.#closeUnlessVerifiedInTime(socket)
+    this.#claims.set(socket, endpoint)
     socket.send('introduction', this.#ownIntroduction)
 
     if (isSelf) {
@@ -149,14 +148,15 @@ export class Introductions {
     }
   }
 
-  #closeUnlessVerifiedInTime(open: OpenSocket): void {
+  #closeUnlessVerifiedInTime(socket: FrameSocket): void {
     const timer = setTimeout(() => {
-      if (open.endpoint === undefined || !this.#owner.isVerified(open.endpoint)) {
-        open.socket.close()
+      const claimed = this.#claims.get(socket)
+      if (claimed === undefined || !this.#owner.isVerified(claimed)) {
+        socket.close()
       }
     }, VERIFY_MS)
 
-    open.socket.tcp.once('close', () => clearTimeout(timer))
+    socket.tcp.once('close', () => clearTimeout(timer))
   }
 
   /** Remembers a new socket until it closes, and makes room for it among the unverified ones. */

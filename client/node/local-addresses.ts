@@ -2,16 +2,7 @@
 
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../protocol/node/addresses.ts'
-import { type FeatureHost, nowMs } from '../core/index.ts'
-
-/**
- * How long our public address is cached, and how long a connection attempt waits for the edge to
- * report it.
- */
-const ADDRESS_CACHE_MS = 60_000
-const ADDRESS_TIMEOUT_MS = 2_000
 
 export const LOOPBACK = '127.0.0.1'
 
@@ -89,49 +80,4 @@ export function mayDial({ host, port }: Address): boolean {
   }
 
   return !FORBIDDEN.check(host, ipFamily(host))
-}
-
-/** This client's public IP address, as seen by the edge. */
-export class PublicIp {
-  readonly #featureHost: FeatureHost
-  #request: Promise<void> = Promise.resolve()
-  #validUntilMs = 0
-  #address: string | undefined
-
-  constructor(featureHost: FeatureHost) {
-    this.#featureHost = featureHost
-  }
-
-  /** The address that the edge last reported. */
-  get current(): string | undefined {
-    return this.#address
-  }
-
-  /** Requests our address from the edge, unless the cached one is still fresh. Never rejects. */
-  async refresh(): Promise<void> {
-    if (nowMs() >= this.#validUntilMs) {
-      this.#validUntilMs = nowMs() + ADDRESS_CACHE_MS
-
-      const fetched = this.#fetch().catch(
-        this.#featureHost.report.failure('requesting our public address'),
-      )
-      const timedOut = sleep(ADDRESS_TIMEOUT_MS, undefined, { ref: false })
-      this.#request = Promise.race([fetched, timedOut])
-    }
-
-    await this.#request
-  }
-
-  async #fetch(): Promise<void> {
-    const response = await this.#featureHost.edge.fetch('v1/address', {
-      isBackground: true,
-      signal: this.#featureHost.signal,
-    })
-    const { address } = await response.json()
-
-    // An address that no peer may dial is not worth advertising. The port is arbitrary.
-    if (typeof address === 'string' && mayDial({ host: address, port: 443 })) {
-      this.#address = address
-    }
-  }
 }

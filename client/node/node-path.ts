@@ -22,7 +22,7 @@ import {
 } from '../../protocol/node/transports.ts'
 import type { PeerId } from '../core/index.ts'
 import type { DirectPath, DirectPathHost, IceServers } from '../core/internals.ts'
-import { type Role, type SharedTransports, TransportRace } from './transport-race.ts'
+import { type RaceConnector, type Role, TransportRace } from './transport-race.ts'
 
 /**
  * How long TCP is tried alone before WebRTC starts too. This leaves time for one retransmitted SYN,
@@ -32,7 +32,8 @@ const TCP_BEFORE_WEBRTC_MS = 1_500
 /** Timeout for TCP when there is no other transport to fall back on. */
 const TCP_ALONE_MS = 8_000
 
-export interface PathOwner extends SharedTransports {
+/** What a path needs from the client's connector (connector.ts). */
+export interface PathConnector extends RaceConnector {
   readonly abilities: Abilities
   forgetPath(path: NodePath): void
 }
@@ -40,8 +41,9 @@ export interface PathOwner extends SharedTransports {
 export class NodePath implements DirectPath {
   /** The number by which the negotiation machine knows this connection. */
   readonly #id: number
-  readonly #core: DirectPathHost
-  readonly #owner: PathOwner
+  /** The core's side of this path, which runs the negotiation machine and receives messages. */
+  readonly #pathHost: DirectPathHost
+  readonly #connector: PathConnector
   readonly #servers: IceServers
   readonly #steps = new SerialQueue()
   #state: 'new' | 'started' | 'closed' = 'new'
@@ -51,15 +53,15 @@ export class NodePath implements DirectPath {
   #peerSdp: string | undefined
   #fallbackTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(id: number, servers: IceServers, core: DirectPathHost, owner: PathOwner) {
+  constructor(id: number, servers: IceServers, pathHost: DirectPathHost, connector: PathConnector) {
     this.#id = id
     this.#servers = servers
-    this.#core = core
-    this.#owner = owner
+    this.#pathHost = pathHost
+    this.#connector = connector
   }
 
   get peer(): PeerId {
-    return this.#core.endpoint.id
+    return this.#pathHost.endpoint.id
   }
 
   /** Undefined until the path is open. */
@@ -82,7 +84,7 @@ export class NodePath implements DirectPath {
     }
 
     // We do not know yet what the peer supports, so we offer everything that we support.
-    const { abilities } = this.#owner
+    const { abilities } = this.#connector
     const transports = transportsBetween(abilities, abilities)
     this.#start('offerer', transports, (race) => this.#sendDescription(race, 'offer', round))
   }
@@ -99,7 +101,7 @@ export class NodePath implements DirectPath {
     this.#peerSdp = sdp
     this.#start('answerer', this.#transportsInCommon(sdp), (race) => {
       // The core may call off an attempt that is unlikely to get through the two NATs.
-      const isCalledOff = this.#core.tryToSkip()
+      const isCalledOff = this.#pathHost.tryToSkip()
       if (isCalledOff) {
         return
       }
@@ -163,13 +165,13 @@ export class NodePath implements DirectPath {
 
   close(): void {
     this.#state = 'closed'
-    this.#owner.forgetPath(this)
+    this.#connector.forgetPath(this)
     clearTimeout(this.#fallbackTimer)
     this.#race?.close()
   }
 
   #transportsInCommon(peerSdp: string): readonly Transport[] {
-    return transportsBetween(this.#owner.abilities, parseAbilities(peerSdp))
+    return transportsBetween(this.#connector.abilities, parseAbilities(peerSdp))
   }
 
   /** Prepares the transports, and then calls `onReady`. */
@@ -183,7 +185,7 @@ export class NodePath implements DirectPath {
     // The description needs our public address for TCP, and the ICE servers for WebRTC.
     this.#enqueue(() =>
       Promise.all([
-        transports.includes('tcp') ? this.#owner.publicIp.refresh() : undefined,
+        transports.includes('tcp') ? this.#connector.publicIp.refresh() : undefined,
         transports.includes('webrtc') ? this.#servers.ready('link') : undefined,
       ]),
     )
@@ -192,9 +194,9 @@ export class NodePath implements DirectPath {
       this.#race = new TransportRace({
         role,
         transports,
-        shared: this.#owner,
+        connector: this.#connector,
         servers: this.#servers,
-        link: this.#core,
+        pathHost: this.#pathHost,
         onCandidate: (candidate) =>
           this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
         onOpen: () => this.#onOpen(),
@@ -230,7 +232,7 @@ export class NodePath implements DirectPath {
           await step()
         }
       } catch (error) {
-        this.#owner.host.report.failure('negotiating a direct path')(error)
+        this.#connector.host.report.failure('negotiating a direct path')(error)
         this.#dispatch({ kind: 'platformFailed', connection: this.#id })
       }
     })
@@ -238,7 +240,7 @@ export class NodePath implements DirectPath {
 
   #dispatch(input: NegotiationInput): void {
     if (this.#state !== 'closed') {
-      this.#core.dispatch(input)
+      this.#pathHost.dispatch(input)
     }
   }
 }

@@ -27,7 +27,8 @@ type Mapped = Extract<MappingStatus, { state: 'mapped' }>
 /** In all three protocols, requesting a lease of zero seconds removes the mapping. */
 const REMOVAL_SECONDS = 0
 
-const PROTOCOLS = ['pcp', 'nat-pmp', 'upnp'] as const
+type ProtocolName = 'pcp' | 'nat-pmp' | 'upnp'
+const PROTOCOLS: readonly ProtocolName[] = ['pcp', 'nat-pmp', 'upnp']
 
 export class PortMapping {
   #status: MappingStatus = { state: 'requesting' }
@@ -101,7 +102,7 @@ export class PortMapping {
   }
 
   #recordLease(
-    protocol: Mapped['protocol'],
+    protocol: ProtocolName,
     { publicPort, seconds }: Lease,
     previous: Mapped | undefined,
   ): void {
@@ -133,7 +134,7 @@ export class PortMapping {
   }
 
   /** The gateway is looked up for every request, because a laptop may have changed networks. */
-  async #request(protocol: Mapped['protocol'], seconds: number): Promise<Lease> {
+  async #request(protocol: ProtocolName, seconds: number): Promise<Lease> {
     const port = this.#port
     if (protocol === 'upnp') {
       return requestByUpnp(port, seconds)

@@ -2,23 +2,12 @@
 // the library's native API, because its browser polyfill (as of 0.33.4) cannot change ICE servers
 // and makes an offer as soon as a channel exists.
 
-import { SocketAddress } from 'node:net'
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { PathChannel } from '../../protocol/core/link/machine.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
-import { PREDICTED_PORTS } from '../../protocol/node/port-prediction.ts'
 import { DATA_CHANNELS } from '../core/internals.ts'
-import { ipFamily, mayDial } from './local-addresses.ts'
-
-/** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
-const CANDIDATES_MAX = 32
-/**
- * Maximum number of a peer's candidates with the same IP address. We cannot verify that the address
- * is the peer's, so a peer could use candidates to aim our connectivity checks at someone else. The
- * limit leaves room for the ports that a peer predicts for its NAT, and a few others.
- */
-const CANDIDATES_PER_HOST_MAX = PREDICTED_PORTS + 4
+import { PeerCandidates } from './peer-candidates.ts'
 
 export type RtcLibrary = typeof PeerConnection
 
@@ -32,8 +21,6 @@ export interface RtcListener {
 }
 
 const CANDIDATE_LINES = /^a=(?:candidate:.*|end-of-candidates)\r?\n?/gm
-/** Captures the candidate's host and port. */
-const UDP_CANDIDATE = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i
 /** Captures the scheme, host and port of a STUN or TURN server that speaks UDP. */
 const UDP_SERVER = /^(stun|turn):([^:?]+)(?::(\d+))?(?:\?transport=udp)?$/
 const STUN_PORT = 3_478
@@ -66,8 +53,7 @@ export class RtcConnection {
    * its candidates earlier, DTLS could start before the offerer knows the peer's fingerprint.
    */
   #ownCandidates: string[] = []
-  /** The peer's candidates, each with its IP address. */
-  readonly #peerCandidates = new Map<string, string>()
+  readonly #peerCandidates = new PeerCandidates()
   /** Undefined until it is set. `mid` is the id of its media section. */
   #remoteDescription: { readonly mid: string } | undefined
   #state: 'connecting' | 'open' | 'closed' = 'connecting'
@@ -75,7 +61,7 @@ export class RtcConnection {
   constructor(Connection: RtcLibrary, servers: readonly IceServer[], listener: RtcListener) {
     this.#listener = listener
     this.#pc = new Connection('waypost', {
-      iceServers: servers.flatMap(nativeServers),
+      iceServers: servers.flatMap(toNativeServers),
       disableAutoNegotiation: true,
     })
     this.#pc.onLocalCandidate((line) => {
@@ -122,14 +108,14 @@ export class RtcConnection {
 
     // Candidates inside the SDP must pass the same checks as those that arrive later.
     for (const [, candidate = ''] of sdp.matchAll(/^a=(candidate:.*)/gm)) {
-      this.#tryAdmitCandidate(candidate)
+      this.#peerCandidates.tryAdmit(candidate)
     }
 
     const mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), type)
     this.#remoteDescription = { mid }
 
-    for (const candidate of this.#peerCandidates.keys()) {
+    for (const candidate of this.#peerCandidates.admitted) {
       this.#applyCandidate(candidate, mid)
     }
 
@@ -139,34 +125,11 @@ export class RtcConnection {
   /** Adds the peer's usable candidates. They are held until the remote description is set. */
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
-      const isAdmitted = this.#tryAdmitCandidate(candidate)
+      const isAdmitted = this.#peerCandidates.tryAdmit(candidate)
       if (isAdmitted && this.#remoteDescription !== undefined) {
         this.#applyCandidate(candidate, this.#remoteDescription.mid)
       }
     }
-  }
-
-  /** Records a candidate of the peer. Returns false if it is unusable, known, or over a limit. */
-  #tryAdmitCandidate(candidate: string): boolean {
-    // `mayDial` accepts only IP addresses, so it also rejects a browser's mDNS names. The browser's
-    // connectivity checks reveal its address anyway.
-    const [, host, port] = UDP_CANDIDATE.exec(candidate) ?? []
-    if (host === undefined || !mayDial({ host, port: Number(port) })) {
-      return false
-    }
-
-    if (this.#peerCandidates.has(candidate) || this.#peerCandidates.size === CANDIDATES_MAX) {
-      return false
-    }
-
-    const address = canonicalHost(host)
-    const atAddress = [...this.#peerCandidates.values()].filter((known) => known === address)
-    if (atAddress.length === CANDIDATES_PER_HOST_MAX) {
-      return false
-    }
-
-    this.#peerCandidates.set(candidate, address)
-    return true
   }
 
   send(name: PathChannel, bytes: Uint8Array): void {
@@ -267,14 +230,8 @@ export class RtcConnection {
   }
 }
 
-/** An IP address has many spellings in IPv6 notation, which must all count as one address. */
-function canonicalHost(host: string): string {
-  const { address } = new SocketAddress({ address: host, family: ipFamily(host) })
-  return address.replace(/^::ffff:(?=\d+\.)/, '')
-}
-
 /** The library reaches STUN and TURN servers by UDP only. */
-function nativeServers({ urls, username, credential }: IceServer): NativeServer[] {
+function toNativeServers({ urls, username, credential }: IceServer): NativeServer[] {
   return [urls].flat().flatMap((url): NativeServer[] => {
     const [, scheme, hostname, port = STUN_PORT] = UDP_SERVER.exec(url) ?? []
     if (hostname === undefined) {

@@ -4,12 +4,17 @@
 // The core calls a route that a feature provides in this way a *circuit*.
 
 import type { Address } from '../../protocol/node/addresses.ts'
-import type { Endpoint } from '../core/index.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
-import type { NodeConnector } from './connector.ts'
 import type { FrameSocket } from './frame-socket.ts'
 
-type Connector = Pick<NodeConnector, 'host' | 'rememberAddress' | 'forgetAddress'>
+/** What circuits need from the client's connector (connector.ts). */
+export interface CircuitConnector {
+  readonly host: FeatureHost
+  /** Records where we have reached an endpoint, so that a direct path can dial that address too. */
+  rememberAddress(endpoint: Endpoint, address: Address): void
+  forgetAddress(endpoint: Endpoint): void
+}
 
 type SocketOrigin =
   | { readonly kind: 'incoming' }
@@ -23,13 +28,13 @@ interface SocketCircuit {
 }
 
 export class SocketCircuits {
-  readonly #connector: Connector
+  readonly #connector: CircuitConnector
   /** Returns true once an endpoint has proved that it belongs to our group. */
   readonly #isVerified: (endpoint: Endpoint) => boolean
   /** By the connection id of the other end. */
   readonly #circuits = new Map<string, SocketCircuit>()
 
-  constructor(connector: Connector, isVerified: (endpoint: Endpoint) => boolean) {
+  constructor(connector: CircuitConnector, isVerified: (endpoint: Endpoint) => boolean) {
     this.#connector = connector
     this.#isVerified = isVerified
   }

@@ -10,14 +10,14 @@ import type { Endpoint, FeatureHost } from '../core/index.ts'
 import type { DirectPathHost, IceServers } from '../core/internals.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
-import type { PublicIp } from './local-addresses.ts'
 import type { NatProbe } from './nat-probe.ts'
+import type { PublicIp } from './public-ip.ts'
 import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'
 import { TcpAttempt } from './tcp-attempt.ts'
 import type { TcpListener } from './tcp-listener.ts'
 
-/** What all connections of a client share. connector.ts provides it. */
-export interface SharedTransports {
+/** What a race needs from the client's connector (connector.ts), which all paths share. */
+export interface RaceConnector {
   readonly host: FeatureHost
   readonly tcpListener: TcpListener | undefined
   readonly rtcLibrary: RtcLibrary | undefined
@@ -35,10 +35,10 @@ interface RaceOptions {
   readonly role: Role
   /** The transports to try. */
   readonly transports: readonly Transport[]
-  readonly shared: SharedTransports
+  readonly connector: RaceConnector
   readonly servers: IceServers
-  /** The link to the peer, which receives the messages. */
-  readonly link: Pick<DirectPathHost, 'endpoint' | 'onMessage' | 'getTurnServer'>
+  /** The core's side of the path, which knows the peer and receives its messages. */
+  readonly pathHost: DirectPathHost
   /** Called with each of our ICE candidates, which must be sent to the peer. */
   onCandidate(candidate: string): void
   onOpen(): void
@@ -63,19 +63,19 @@ export class TransportRace {
   #isClosed = false
 
   constructor(options: RaceOptions) {
-    const { transports, shared } = options
+    const { transports, connector } = options
     this.#options = options
 
-    if (transports.includes('webrtc') && shared.rtcLibrary !== undefined) {
-      this.#rtc = this.#createRtc(shared.rtcLibrary)
+    if (transports.includes('webrtc') && connector.rtcLibrary !== undefined) {
+      this.#rtc = this.#createRtc(connector.rtcLibrary)
     }
 
-    if (transports.includes('tcp') && shared.tcpListener !== undefined) {
+    if (transports.includes('tcp') && connector.tcpListener !== undefined) {
       this.#tcp = new TcpAttempt({
-        listener: shared.tcpListener,
+        listener: connector.tcpListener,
         isOfferer: options.role === 'offerer',
-        addresses: shared.addresses,
-        publicIp: shared.publicIp.current,
+        addresses: connector.addresses,
+        publicIp: connector.publicIp.current,
         onConnected: (socket, transport) => this.#onTcpOpen(socket, transport),
       })
     }
@@ -98,10 +98,10 @@ export class TransportRace {
   }
 
   startTcp(peerSdp: string): void {
-    const { shared, link } = this.#options
+    const { connector, pathHost } = this.#options
     const peer = parseTcpDescription(peerSdp)
     if (peer && !this.#isClosed) {
-      this.#tcp?.start(peer, shared.findKnownAddress(link.endpoint))
+      this.#tcp?.start(peer, connector.findKnownAddress(pathHost.endpoint))
     }
   }
 
@@ -143,28 +143,28 @@ export class TransportRace {
    * before our connectivity checks open those ports.
    */
   async #predictPorts(): Promise<void> {
-    const { role, shared, servers, onCandidate } = this.#options
+    const { role, connector, servers, onCandidate } = this.#options
     const isTryingWebRtc = this.#rtc !== undefined && this.#winner === undefined
-    if (this.#hasPredictedPorts || !isTryingWebRtc || shared.options.portPrediction === false) {
+    if (this.#hasPredictedPorts || !isTryingWebRtc || connector.options.portPrediction === false) {
       return
     }
 
     this.#hasPredictedPorts = true
 
     const isOfferer = role === 'offerer'
-    const candidates = await shared.natProbe.predict(stunUrls(servers.forLinks()), isOfferer)
+    const candidates = await connector.natProbe.predict(stunUrls(servers.forLinks()), isOfferer)
     for (const candidate of candidates) {
       onCandidate(candidate)
     }
   }
 
   #onTcpOpen(socket: FrameSocket, transport: Transport): void {
-    const { link, onOpen, onClose } = this.#options
+    const { pathHost, onOpen, onClose } = this.#options
 
     socket.onClose = onClose
     socket.onFrame = (kind, bytes) => {
       if (kind === 'control' || kind === 'bulk' || kind === 'datagram') {
-        link.onMessage(kind, bytes)
+        pathHost.onMessage(kind, bytes)
       } else {
         socket.close()
       }
@@ -176,18 +176,19 @@ export class TransportRace {
   }
 
   #createRtc(library: RtcLibrary): RtcConnection {
-    const { shared, servers, link, onCandidate, onOpen, onClose } = this.#options
+    const { connector, servers, pathHost, onCandidate, onOpen, onClose } = this.#options
 
-    const rtc: RtcConnection = new RtcConnection(library, servers.forLinks(link.getTurnServer()), {
+    const iceServers = servers.forLinks(pathHost.getTurnServer())
+    const rtc: RtcConnection = new RtcConnection(library, iceServers, {
       onCandidate,
       onOpen: () => {
         this.#tcp?.close()
         this.#winner = { transport: 'webrtc', connection: rtc, usesTurn: rtc.usesTurn }
         onOpen()
       },
-      onMessage: (channel, bytes) => link.onMessage(channel, bytes),
+      onMessage: (channel, bytes) => pathHost.onMessage(channel, bytes),
       onClose,
-      onError: shared.host.report.failure('using WebRTC'),
+      onError: connector.host.report.failure('using WebRTC'),
     })
 
     return rtc

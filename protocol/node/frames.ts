@@ -25,10 +25,23 @@ export interface TcpFrame {
 const HEADER_BYTES = 4
 
 export function frameHeader(kind: TcpFrameKind, length: number): Uint8Array {
-  return Uint8Array.of(KINDS.indexOf(kind), length >>> 16, length >>> 8, length)
+  const lengthBytes = [(length >>> 16) & 0xff, (length >>> 8) & 0xff, length & 0xff]
+  return Uint8Array.of(KINDS.indexOf(kind), ...lengthBytes)
 }
 
-/** Splits a byte stream into frames. Each payload gets its own buffer. */
+/** Reads the header at the start of the bytes. Throws a WireError if the kind is unknown. */
+function readHeader(bytes: Uint8Array): { kind: TcpFrameKind; length: number } {
+  const reader = new Reader(bytes)
+  const kind = KINDS[reader.u8()]
+  if (kind === undefined) {
+    throw new WireError('bad-value')
+  }
+
+  const length = (reader.u8() << 16) | (reader.u8() << 8) | reader.u8()
+  return { kind, length }
+}
+
+/** Splits a byte stream into frames. No two frames share a buffer, so callers may keep them. */
 export class FrameReader {
   #bytesMax: number
   readonly #splitter = new FrameSplitter(HEADER_BYTES, (header) => this.#frameLength(header))
@@ -49,7 +62,7 @@ export class FrameReader {
    */
   *read(chunk: Uint8Array): Generator<TcpFrame> {
     for (const frame of this.#splitter.push(chunk)) {
-      const kind = KINDS[frame[0] as number] as TcpFrameKind
+      const { kind } = readHeader(frame)
       yield { kind, payload: frame.subarray(HEADER_BYTES) }
     }
   }
@@ -60,10 +73,8 @@ export class FrameReader {
       return undefined
     }
 
-    const word = new Reader(header).u32()
-    const kindIndex = word >>> 24
-    const length = word & 0xff_ffff
-    if (kindIndex >= KINDS.length || length > this.#bytesMax) {
+    const { length } = readHeader(header)
+    if (length > this.#bytesMax) {
       throw new WireError('bad-value')
     }
 

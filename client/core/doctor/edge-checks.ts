@@ -8,7 +8,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
 import type { Bootstrap, Examination, Findings, Platform } from './examination.ts'
-import { type Finding, outcomes } from './finding.ts'
+import { type Finding, type Outcomes, outcomes } from './finding.ts'
 import { notAnEdge, outOfQuota, request } from './request.ts'
 
 /**
@@ -66,7 +66,7 @@ export function checkHealth({ platform }: Examination): Promise<Finding> {
 export async function examineHealth(
   platform: Platform,
   path: string,
-  { ok, warn, bad }: ReturnType<typeof outcomes>,
+  { ok, warn, bad }: Outcomes,
 ): Promise<Finding> {
   const reply = await request<Health>(platform, path)
   if ('failure' in reply) {

@@ -15,8 +15,10 @@ export interface Finding {
   readonly goal?: string | undefined
 }
 
-/** Returns a function for each state that a check can end in. */
-export function outcomes(id: string, title: string, goal?: string) {
+/** For each state that a check can end in, a function that creates its finding. */
+export type Outcomes = Readonly<Record<CheckState, (what: string, advice?: string) => Finding>>
+
+export function outcomes(id: string, title: string, goal?: string): Outcomes {
   function withState(state: CheckState) {
     return (what: string, advice?: string): Finding => ({ id, title, state, what, advice, goal })
   }

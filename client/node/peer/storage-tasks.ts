@@ -3,7 +3,6 @@
 // The peer's admins can add such tasks while it runs. Their requests are stored on disk, so that
 // they survive a restart.
 
-import { CID } from 'multiformats/cid'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
@@ -12,6 +11,7 @@ import { leaseClockMs } from '../../core/internals.ts'
 import { extendDht, requireDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
+import { parseKeepRequest } from './keep-request.ts'
 import { KeptDocument } from './kept-document.ts'
 import { MB } from './limits.ts'
 import { type RunningTask, type Task, type Tasks, taskTitle } from './tasks.ts'
@@ -29,13 +29,6 @@ const CONTENT_TIMEOUT_MS = HOUR_MS
 const TASKS_MAX = 500
 
 const REQUESTS_PREFIX = 'requests/'
-const DOCUMENT_ID_BYTES = 32
-/**
- * Matches the end of a document's URL, which is in base64url. An invite has 86 to 598 characters:
- * the document's id and a secret of 32 bytes each, and a name of up to 384 bytes. The id alone has
- * 43 characters, and is enough to name a document, for example to stop keeping it.
- */
-const INVITE_FRAGMENT = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 
 export class StorageTasks {
   readonly #waypost: Waypost
@@ -177,37 +170,4 @@ export class StorageTasks {
       stop: () => dht.forget(cid),
     }
   }
-}
-
-type KeptItem =
-  /** The name is logged, so it has only the document's id and not the invite's secret. */
-  | { readonly kind: 'document'; readonly name: string; readonly invite: string }
-  /** The name is the content's CID. */
-  | { readonly kind: 'content'; readonly name: string }
-
-/** Parses a request. Throws a TypeError if it names neither a document nor content. */
-export function parseKeepRequest(request: KeepRequest): KeptItem {
-  // The request may be a message from a peer, so its type cannot be trusted.
-  const { document, content } = (request ?? {}) as Record<string, unknown>
-  if (typeof document === 'string') {
-    return parseInvite(document)
-  }
-
-  try {
-    return { kind: 'content', name: CID.parse(content as string).toString() }
-  } catch (cause) {
-    throw new TypeError('expected the invite URL of a document, or a CID from dht.put()', { cause })
-  }
-}
-
-function parseInvite(url: string): KeptItem {
-  const [fragment, encoded] = INVITE_FRAGMENT.exec(url.trim()) ?? []
-  if (fragment === undefined || encoded === undefined) {
-    throw new TypeError(
-      "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
-    )
-  }
-
-  const documentId = Buffer.from(encoded, 'base64url').toString('base64url', 0, DOCUMENT_ID_BYTES)
-  return { kind: 'document', name: `#waypost=${documentId}`, invite: fragment }
 }
