@@ -11,11 +11,7 @@ interface ClientSetup {
 }
 
 /** Throws a TypeError if the arguments are invalid, or do not suit the client's own options. */
-export function checkFindPeers(
-  name: string,
-  options: FindPeersOptions,
-  client: ClientSetup,
-): void {
+export function checkFindPeers(name: string, options: FindPeersOptions, client: ClientSetup): void {
   if (typeof name !== 'string' || name === '') {
     throw new TypeError(
       "findPeers: the second argument must be the name of the group, such as 'printers'",

@@ -1,7 +1,7 @@
 // Framing on TCP connections: one byte for the kind, three for the length, and then the payload.
 // README.md describes each kind.
 
-import { Reader, WireError } from '../core/base/bytes.ts'
+import { WireError } from '../core/base/bytes.ts'
 import { FrameSplitter } from '../core/base/frame-splitter.ts'
 
 /** A kind's index in this list is the first byte of its frames. */
@@ -31,14 +31,13 @@ export function frameHeader(kind: TcpFrameKind, length: number): Uint8Array {
 
 /** Reads the header at the start of the bytes. Throws a WireError if the kind is unknown. */
 function readHeader(bytes: Uint8Array): { kind: TcpFrameKind; length: number } {
-  const reader = new Reader(bytes)
-  const kind = KINDS[reader.u8()]
+  const [kindIndex = 0, high = 0, middle = 0, low = 0] = bytes
+  const kind = KINDS[kindIndex]
   if (kind === undefined) {
     throw new WireError('bad-value')
   }
 
-  const length = (reader.u8() << 16) | (reader.u8() << 8) | reader.u8()
-  return { kind, length }
+  return { kind, length: (high << 16) | (middle << 8) | low }
 }
 
 /** Splits a byte stream into frames. No two frames share a buffer, so callers may keep them. */

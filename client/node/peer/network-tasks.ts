@@ -12,11 +12,7 @@ interface PasswordOption {
   readonly password?: string
 }
 
-export function roomTask(
-  waypost: Waypost,
-  name: string,
-  joinOptions: PasswordOption,
-): Task {
+export function roomTask(waypost: Waypost, name: string, joinOptions: PasswordOption): Task {
   const start = async () => {
     const room = await waypost.join(name, joinOptions)
     return { check: () => checkState(room), stop: room.close }
@@ -25,11 +21,7 @@ export function roomTask(
   return { kind: 'room', name, start }
 }
 
-export function topicTask(
-  waypost: Waypost,
-  name: string,
-  joinOptions: PasswordOption,
-): Task {
+export function topicTask(waypost: Waypost, name: string, joinOptions: PasswordOption): Task {
   const start = async () => {
     const topic = await openTopic(waypost, name, joinOptions)
     topic.on('message', () => {}) // Without a listener, messages would be buffered.
