@@ -4,7 +4,7 @@
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { type EdgeBuild, packagedBuild } from './miniflare-edge.ts'
+import { type EdgeBuild, packagedBuild } from './edge-build.ts'
 import type { Project } from './project.ts'
 import { writeWorker } from './worker-config.ts'
 

@@ -3,7 +3,8 @@
 
 import type { Controls } from '../protocol/testing/controls.ts'
 import { newSecret } from './dev-vars.ts'
-import { type LaunchOptions, startMiniflareEdge } from './miniflare-edge.ts'
+import type { LaunchOptions } from './launch-options.ts'
+import { startMiniflareEdge } from './miniflare-edge.ts'
 
 export type { CloudOptions, RequestRecord } from '../protocol/testing/controls.ts'
 export type { Meters, Usage } from '../protocol/testing/ledger.ts'

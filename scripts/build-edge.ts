@@ -176,7 +176,7 @@ const externalBackend: Plugin = {
   },
 }
 
-/** Bundles a part of `waypost/test`. cli/miniflare-edge.ts puts the parts together. */
+/** Bundles a part of `waypost/test`. cli/edge-build.ts puts the parts together. */
 async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string> {
   const single = {
     entryPoints: [entry],

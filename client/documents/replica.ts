@@ -9,9 +9,7 @@
 // to do so (unlogged-updates.ts).
 
 import type * as Y from 'yjs'
-import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import type { Alarm } from '../core/index.ts'
@@ -30,6 +28,7 @@ import type { StoredCopy } from './stored-copy.ts'
 import type { SyncPeer, UpdateSource } from './sync-peer.ts'
 import { UnloggedUpdates } from './unlogged-updates.ts'
 import { hasContent } from './updates.ts'
+import { ReplicaQueues } from './replica-queues.ts'
 
 export class Replica {
   /** The document's id as text. */
@@ -47,10 +46,7 @@ export class Replica {
   readonly #live: LiveFrames
   readonly #binding: DocBinding
   readonly #unloggedUpdates: UnloggedUpdates
-  // These queues are apart from the log's, so that their work never waits behind a request.
-  readonly #incomingLive = new SerialQueue()
-  readonly #incomingFromPeers = new SerialQueue()
-  readonly #outgoing = new SerialQueue()
+  readonly #queues: ReplicaQueues
   #commitAlarm: Alarm | undefined
   /** While `closing`, the replica still sends what is in its outgoing queue. */
   #state: 'open' | 'closing' | 'closed' = 'open'
@@ -83,6 +79,7 @@ export class Replica {
     this.membership = membership
     this.presence = presence
     this.#ports = ports
+    this.#queues = new ReplicaQueues(ports)
 
     this.#binding = this.#createBinding()
     this.#appendSchedule = new AppendSchedule(storedCopy.pending, ports.random())
@@ -175,9 +172,10 @@ export class Replica {
 
     this.#binding.detach()
     this.presenceSync.close()
-    await this.#outgoing.settled()
+    await this.#queues.outgoingSettled()
 
     this.#state = 'closed'
+    this.#queues.close()
     this.logSync.close()
     this.#live.close()
     this.#commitAlarm?.cancel()
@@ -201,7 +199,7 @@ export class Replica {
 
   #forwardToPeers(update: Uint8Array, source: UpdateSource): void {
     if (this.peers.isActive) {
-      this.#enqueue(this.#outgoing, () => this.peers.forwardUpdate(update, source))
+      this.#queues.send(() => this.peers.forwardUpdate(update, source))
     }
   }
 
@@ -226,14 +224,14 @@ export class Replica {
     this.#live.sendPresence(presence)
 
     if (this.peers.isActive) {
-      this.#enqueue(this.#outgoing, () => this.peers.forwardPresence(presence))
+      this.#queues.send(() => this.peers.forwardPresence(presence))
     }
   }
 
   // ---- receiving --------------------------------------------------------------------------------
 
   receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
-    this.#enqueue(this.#incomingFromPeers, async () => {
+    this.#queues.receiveFromPeer(async () => {
       // We cannot decrypt the message yet, but the log may be about to deliver the keys.
       if (this.membership.keys === undefined) {
         await this.logSync.idle
@@ -280,20 +278,6 @@ export class Replica {
 
   // ---- wiring -----------------------------------------------------------------------------------
 
-  #enqueue(queue: SerialQueue, task: () => Promise<void>): void {
-    if (this.#state === 'closed') {
-      return
-    }
-
-    queue.run(task).catch((error) => {
-      if (error instanceof WireError) {
-        this.#ports.onDropped('malformed')
-      } else {
-        this.#ports.onError(error)
-      }
-    })
-  }
-
   #createBinding(): DocBinding {
     const { doc, membership, storedCopy } = this
     return new DocBinding({
@@ -319,8 +303,8 @@ export class Replica {
       appendSchedule: this.#appendSchedule,
       findUnloggedContent: () => this.#binding.encodeUnloggedContent(),
       apply: (updates) => this.#applyLogged(updates),
-      onLiveFrame: (frame) => this.#enqueue(this.#incomingLive, () => this.#live.receive(frame)),
-      onEdgeLost: () => this.#enqueue(this.#incomingLive, async () => this.#live.handleEdgeLoss()),
+      onLiveFrame: (frame) => this.#queues.receiveLive(() => this.#live.receive(frame)),
+      onEdgeLost: () => this.#queues.receiveLive(async () => this.#live.handleEdgeLoss()),
       onConflictChange: (hasConflict) => this.peers.setRosterConflict(hasConflict),
       onChange: () => this.#onChange(),
     })
@@ -359,7 +343,7 @@ export class Replica {
       presenceSync,
       peers,
       appendSchedule: this.#appendSchedule,
-      enqueueOutgoing: (task) => this.#enqueue(this.#outgoing, task),
+      enqueueOutgoing: (task) => this.#queues.send(task),
       applyEdit: (update) => this.#unloggedUpdates.apply(update, 'live'),
       isClosing: () => this.#state !== 'open',
       onChange: () => this.#onChange(),

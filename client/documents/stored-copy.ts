@@ -4,20 +4,21 @@
 //
 // Every change is made in memory at once, and committed to the encrypted storage shortly after.
 // Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it
-// has written the same content elsewhere.
+// has written the same content elsewhere. This class keeps that rule, by moving content between the
+// rows (stored-log.ts) and the pending updates (pending-set.ts).
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { LOG_START, type LogPosition } from '../../protocol/documents/entry-bodies.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
-import { followChain, isCheckpoint, type LogRow, rowName } from './log-rows.ts'
+import { isCheckpoint, type LogRow } from './log-rows.ts'
 import { type EditTimes, PendingSet } from './pending-set.ts'
 import type { PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
 import { findHarmfulUpdates } from './updates.ts'
 import { WriteBuffer, type WriteTarget } from './write-buffer.ts'
+import { StoredLog } from './stored-log.ts'
 
 export interface StoredCopyOptions extends WriteTarget {
   /** The document's id as text. */
@@ -43,8 +44,7 @@ export class StoredCopy {
   readonly #id: string
   readonly #writes: WriteBuffer
   readonly #pending: PendingSet
-  #rows: LogRow[] = []
-  #coverage: Coverage | undefined
+  readonly #log: StoredLog
   #role: Role | typeof LOST_ROLE | undefined
 
   constructor(options: StoredCopyOptions) {
@@ -53,6 +53,11 @@ export class StoredCopy {
     this.isRosterOnly = options.isRosterOnly
     this.#id = id
     this.#writes = new WriteBuffer(options)
+    this.#log = new StoredLog((name, value) => {
+      if (!this.isServerCopy) {
+        this.#writes.set(`${FOLDERS.log}${id}/${name}`, value)
+      }
+    })
     this.#pending = new PendingSet(this.#writes, `${FOLDERS.pending}${id}/${tab}/`, (coverage) =>
       this.coverage.contains(coverage),
     )
@@ -78,17 +83,14 @@ export class StoredCopy {
     ])
 
     const rows = storedRows.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
-    this.#rows = followChain(rows)
+    const strayRows = this.#log.restore(rows)
     this.#role = role && (new TextDecoder().decode(role) as Role | typeof LOST_ROLE)
 
     for (const [key, update] of pending) {
       this.#pending.restore(key, update)
     }
 
-    // Each row names the hash of the one before it, and we have kept those that form a chain. The
-    // others either follow a damaged row or belong to a log that the edge has lost.
-    const chain = new Set(this.#rows)
-    this.#moveToPending(rows.filter((row) => !chain.has(row)))
+    this.#moveToPending(strayRows)
 
     const updates = [...rows.map(({ update }) => update), ...pending.map(([, update]) => update)]
     return { roster: roster.map(([, bytes]) => bytes), updates }
@@ -97,7 +99,7 @@ export class StoredCopy {
   // ---- the content ------------------------------------------------------------------------------
 
   get rows(): readonly LogRow[] {
-    return this.#rows
+    return this.#log.rows
   }
 
   /** The pending updates, by their storage key. */
@@ -107,27 +109,18 @@ export class StoredCopy {
 
   /** How far we have read the log. */
   get position(): LogPosition {
-    return this.#rows.at(-1) ?? LOG_START
+    return this.#log.rows.at(-1) ?? LOG_START
   }
 
   /** The sequence number of the checkpoint, or 0 if there is none. */
   get checkpointSeq(): number {
-    const [first] = this.#rows
+    const [first] = this.#log.rows
     return first !== undefined && isCheckpoint(first) ? first.seq : 0
   }
 
   /** The ids of the rows' insertions and deletions. Lazy, as opening a document needs none. */
   get coverage(): Coverage {
-    if (this.isServerCopy) {
-      return new Coverage()
-    }
-
-    this.#coverage ??= this.#rows.reduce(
-      (all, { update }) => all.add(Coverage.fromUpdate(update)),
-      new Coverage(),
-    )
-
-    return this.#coverage
+    return this.isServerCopy ? new Coverage() : this.#log.coverage
   }
 
   /** Records an update as pending, unless the log already contains it. */
@@ -139,12 +132,7 @@ export class StoredCopy {
 
   /** Adds rows to the log, and drops the pending updates that it now contains. */
   addRows(rows: readonly LogRow[]): void {
-    for (const row of rows) {
-      this.#rows.push(row)
-      this.#coverage?.add(Coverage.fromUpdate(row.update))
-      this.#saveRow(row)
-    }
-
+    this.#log.append(rows)
     this.#pending.deleteLogged()
   }
 
@@ -153,7 +141,7 @@ export class StoredCopy {
    * become pending again. Returns how many bytes have become pending.
    */
   compact(checkpoint: LogRow): number {
-    const laterRows = this.#rows.filter(({ seq }) => seq > checkpoint.seq)
+    const laterRows = this.#log.rows.filter(({ seq }) => seq > checkpoint.seq)
     return this.#replaceRows(checkpoint, laterRows)
   }
 
@@ -168,32 +156,18 @@ export class StoredCopy {
       return
     }
 
-    const allUpdates = [...this.#rows, ...this.pending.values()].map(({ update }) => update)
+    const allUpdates = [...this.#log.rows, ...this.pending.values()].map(({ update }) => update)
     const harmful = findHarmfulUpdates(allUpdates)
     this.#pending.deleteWhere(({ update }) => harmful.includes(update))
-
-    // A row is only emptied, because the hash chain needs it.
-    this.#rows = this.#rows.map((row) => {
-      if (!harmful.includes(row.update)) {
-        return row
-      }
-
-      const emptied = { ...row, update: NO_BYTES }
-      this.#saveRow(emptied)
-      return emptied
-    })
-    this.#coverage = undefined
+    this.#log.emptyUpdates(harmful)
   }
 
   #replaceRows(checkpoint: LogRow | undefined, keptRows: LogRow[]): number {
-    const kept = new Set(keptRows)
-    const replacedRows = this.#rows.filter((row) => !kept.has(row))
-    this.#rows = checkpoint ? [checkpoint, ...keptRows] : keptRows
-    this.#coverage = undefined
+    const replacedRows = this.#log.replace(checkpoint, keptRows)
 
     const omittedBytes = this.#moveToPending(replacedRows)
     if (checkpoint) {
-      this.#saveRow(checkpoint)
+      this.#log.saveRow(checkpoint)
     }
 
     this.#pending.deleteLogged()
@@ -208,25 +182,11 @@ export class StoredCopy {
     const bytesBefore = this.#pending.bytes
 
     for (const row of rows) {
-      this.#deleteRow(row)
+      this.#log.deleteRow(row)
       this.addPending(row.update)
     }
 
     return this.#pending.bytes - bytesBefore
-  }
-
-  #saveRow(row: LogRow): void {
-    this.#writeRow(row, encodeCbor([row], 'row'))
-  }
-
-  #deleteRow(row: LogRow): void {
-    this.#writeRow(row, undefined)
-  }
-
-  #writeRow(row: LogRow, value: Uint8Array | undefined): void {
-    if (!this.isServerCopy) {
-      this.#writes.set(`${FOLDERS.log}${this.#id}/${rowName(row)}`, value)
-    }
   }
 
   // ---- small records ----------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 // The feature `mail`, and the calls for Web Push. Their code is loaded on demand.
 
 import { type Feature, loadCode, type Waypost } from '../core/index.ts'
-import type { MailStatus } from './mail.ts'
+import type { MailStatus } from './mail-status.ts'
 
 export type { MailStatus }
 

@@ -4,25 +4,21 @@
 //
 // protocol/media/machine.ts decides how to negotiate. This class passes it the connection's events
 // and the peer's signals, and performs its effects. Most changes to the connection are
-// *operations*, which the machine queues and has us start one at a time.
+// *operations*, which the machine queues and has us start one at a time. call-connection.ts
+// carries them out.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import {
-  type CallEffect,
-  type CallInput,
-  CallMachine,
-  type CallOperation,
-  type ConnectionSnapshot,
-} from '../../protocol/media/machine.ts'
+import { type CallEffect, type CallInput, CallMachine } from '../../protocol/media/machine.ts'
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
-import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
+import { getConnectivity, withLowHostPriority } from '../core/internals.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallStreams } from './call-streams.ts'
 import { SignalSender } from './signal-sender.ts'
-import { type OutgoingStreams, OutgoingTracks } from './tracks.ts'
+import type { OutgoingStreams } from './tracks.ts'
+import { CallConnection, MalformedSignalError, throwMalformedSignal } from './call-connection.ts'
 
 export interface CallStatus {
   readonly peer: string
@@ -44,27 +40,18 @@ export interface SharedStream {
 /** Calls are numbered, so that a signal of an ended call is not applied to a new one. */
 let lastCallNumber = 0
 
-/** Marks a failure that the peer has caused, by sending something that cannot be applied. */
-class MalformedSignalError extends Error {}
-
-function throwMalformedSignal(cause: unknown): never {
-  throw new MalformedSignalError('the peer sent a malformed signal', { cause })
-}
-
 export class Call {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   readonly #machine: CallMachine<OutgoingStreams>
   readonly #streams: CallStreams
   readonly #signals: SignalSender
-  readonly #tracks = new OutgoingTracks()
   /** Notices when the call should be connected, but has found no path for too long. */
   readonly #blockageWatch = new BlockageWatch(
     () => this.#findBlockedReason(),
     () => this.#streams.emitPendingEvents(),
   )
-  /** Undefined until we have its configuration, and after the call has closed. */
-  #connection: RTCPeerConnection | undefined
+  readonly #connection: CallConnection
   #isClosed = false
 
   constructor(endpoint: Endpoint, host: FeatureHost) {
@@ -72,6 +59,7 @@ export class Call {
     this.#host = host
     this.#streams = new CallStreams(endpoint, host, () => this.#blockageWatch.current)
     this.#signals = new SignalSender(endpoint, host)
+    this.#connection = this.#createConnection()
     this.#machine = new CallMachine({
       number: ++lastCallNumber,
       // If both sides make an offer at once, the *polite* one gives way.
@@ -91,13 +79,12 @@ export class Call {
       return { ...endpoint, state: 'blocked', reason: blockage.reason, problem: blockage.hint }
     }
 
-    const isConnected = this.#connection?.connectionState === 'connected'
-    return { ...endpoint, state: isConnected ? 'connected' : 'connecting' }
+    return { ...endpoint, state: this.#connection.isConnected ? 'connected' : 'connecting' }
   }
 
   /** True if we send a track to the endpoint, or receive a stream from it. */
   get isActive(): boolean {
-    return !this.#tracks.isEmpty || this.#streams.isReceiving
+    return this.#connection.isSending || this.#streams.isReceiving
   }
 
   /** True if the endpoint has left all the rooms for which this call was made. */
@@ -150,8 +137,7 @@ export class Call {
     this.#isClosed = true
     this.#signals.close()
     this.#blockageWatch.clear()
-    this.#connection?.close()
-    this.#connection = undefined
+    this.#connection.close()
     this.#streams.close()
   }
 
@@ -160,48 +146,46 @@ export class Call {
   async #open(): Promise<void> {
     const configuration = await getConnectivity(this.#host).rtcConfiguration()
     if (!this.#isClosed) {
-      this.#createConnection(configuration)
+      this.#connection.open(configuration)
     }
   }
 
-  #createConnection(configuration: RTCConfiguration): RTCPeerConnection {
-    const connection = new RTCPeerConnection(configuration)
-    this.#connection = connection
+  #createConnection(): CallConnection {
+    return new CallConnection(this.#host, {
+      onNegotiationNeeded: () => this.#dispatch({ kind: 'negotiationNeeded' }),
+      onStateChange: () => this.#handleConnectionStateChange(),
+      onRemoteStream: (stream) => this.#streams.addRemoteStream(stream),
+      onTheirStreams: (streams) => this.#setTheirStreams(streams),
+      onAnswer: (description) => this.#sendDescription(description),
+      sendSignal: (content) => this.#sendSignal(content),
+    })
+  }
 
-    connection.onnegotiationneeded = () => this.#dispatch({ kind: 'negotiationNeeded' })
-
-    connection.onicecandidate = ({ candidate }) => {
-      if (candidate) {
-        this.#sendSignal({ candidate: candidate.toJSON() })
-      }
+  #setTheirStreams(streams: readonly ListedStream[]): void {
+    try {
+      this.#streams.setTheirStreams(streams)
+    } catch (error) {
+      throwMalformedSignal(error)
     }
 
-    connection.onconnectionstatechange = () => {
-      // If we have reported `no-answer`, this change of state means that an answer has arrived
-      // after all. Restart the timeout, so that a call that still cannot connect gets a fresh
-      // diagnosis.
-      if (this.#blockageWatch.current?.reason === 'no-answer') {
-        this.#blockageWatch.clear()
-      }
+    this.#updateBlockageWatch()
+  }
 
-      this.#updateBlockageWatch()
-      this.#dispatch({ kind: 'connectionStateChanged' })
+  #handleConnectionStateChange(): void {
+    // If we have reported `no-answer`, this change of state means that an answer has arrived after
+    // all. Restart the timeout, so that a call that still cannot connect gets a fresh diagnosis.
+    if (this.#blockageWatch.current?.reason === 'no-answer') {
+      this.#blockageWatch.clear()
     }
 
-    connection.ontrack = ({ streams }) => {
-      for (const stream of streams) {
-        this.#streams.addRemoteStream(stream)
-      }
-    }
-
-    return connection
+    this.#updateBlockageWatch()
+    this.#dispatch({ kind: 'connectionStateChanged' })
   }
 
   // ---- the machine's effects --------------------------------------------------------------------
 
   #dispatch(input: CallInput<OutgoingStreams>): void {
-    const snapshot = this.#connection && toSnapshot(this.#connection)
-    for (const effect of this.#machine.receive(input, snapshot)) {
+    for (const effect of this.#machine.receive(input, this.#connection.snapshot)) {
       this.#perform(effect)
     }
   }
@@ -212,14 +196,14 @@ export class Call {
       return this.#sendSignal({})
     }
 
-    const connection = this.#connection
+    const connection = this.#connection.current
     if (connection === undefined) {
       return
     }
 
     switch (effect.kind) {
       case 'resendOffer':
-        return this.#sendDescription(connection)
+        return this.#sendDescription(connection.localDescription)
 
       case 'offer':
         // An offer need not wait for the machine's queue of operations, as the browser orders it.
@@ -227,7 +211,7 @@ export class Call {
         return
 
       case 'start':
-        void this.#runOperation(connection, effect.operation)
+        void this.#connection.runOperation(connection, effect.operation)
           .catch((error) => this.#reportFailure(error))
           .then(() => this.#dispatch({ kind: 'operationSettled' }))
         return
@@ -237,46 +221,13 @@ export class Call {
   async #offer(connection: RTCPeerConnection): Promise<void> {
     try {
       await connection.setLocalDescription()
-      this.#sendDescription(connection)
+      this.#sendDescription(connection.localDescription)
     } catch (error) {
       if (connection.signalingState !== 'closed') {
         this.#host.report.failure('making an offer')(error)
       }
     } finally {
       this.#dispatch({ kind: 'offerSettled' })
-    }
-  }
-
-  async #runOperation(
-    connection: RTCPeerConnection,
-    operation: CallOperation<OutgoingStreams>,
-  ): Promise<void> {
-    switch (operation.kind) {
-      case 'updateTracks':
-        return this.#tracks.update(connection, operation.outgoing)
-
-      case 'addCandidate':
-        return this.#addCandidate(connection, operation)
-
-      case 'acceptAnswer':
-        this.#setTheirStreams(operation.theirStreams)
-        return connection.setRemoteDescription(operation.description).catch(throwMalformedSignal)
-
-      case 'answer': {
-        const { theirStreams, description, needsNewConnection } = operation
-        this.#setTheirStreams(theirStreams)
-        return needsNewConnection
-          ? this.#answerOnNewConnection(connection, description)
-          : this.#answer(connection, description)
-      }
-
-      case 'restartIce':
-        connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
-        return connection.restartIce()
-
-      case 'requestIceRestart':
-        connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
-        return this.#sendSignal({ needsIceRestart: true })
     }
   }
 
@@ -293,60 +244,7 @@ export class Call {
     }
   }
 
-  async #addCandidate(
-    connection: RTCPeerConnection,
-    { candidate, mayFail }: { candidate: object; mayFail: boolean },
-  ): Promise<void> {
-    try {
-      await connection.addIceCandidate(candidate)
-    } catch (error) {
-      // A candidate may fail if it belongs to an offer that we have ignored.
-      if (!mayFail) {
-        throwMalformedSignal(error)
-      }
-    }
-  }
-
-  async #answer(connection: RTCPeerConnection, offer: RTCSessionDescriptionInit): Promise<void> {
-    try {
-      // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
-      const sdp = withCurrentRole(offer.sdp ?? '', connection)
-      await connection.setRemoteDescription({ type: 'offer', sdp })
-    } catch (error) {
-      throwMalformedSignal(error)
-    }
-
-    await connection.setLocalDescription()
-    this.#sendDescription(connection)
-  }
-
-  /**
-   * Used when both sides have made their first offer at once. Answering would roll back ours, after
-   * which Chromium sometimes never connects, so we replace the connection instead.
-   */
-  async #answerOnNewConnection(
-    old: RTCPeerConnection,
-    offer: RTCSessionDescriptionInit,
-  ): Promise<void> {
-    const connection = this.#createConnection(old.getConfiguration())
-    old.close()
-    this.#tracks.moveTo(connection)
-
-    await this.#answer(connection, offer)
-    await this.#tracks.scaleVideos()
-  }
-
-  #setTheirStreams(streams: readonly ListedStream[]): void {
-    try {
-      this.#streams.setTheirStreams(streams)
-    } catch (error) {
-      throwMalformedSignal(error)
-    }
-
-    this.#updateBlockageWatch()
-  }
-
-  #sendDescription({ localDescription }: RTCPeerConnection): void {
+  #sendDescription(localDescription: RTCSessionDescription | null): void {
     this.#updateBlockageWatch()
 
     if (localDescription !== null) {
@@ -371,28 +269,22 @@ export class Call {
    * open after the last stream has been removed, but a call without streams is never reported.
    */
   #updateBlockageWatch(): void {
-    if (!this.#streams.hasStreams || this.#connection?.connectionState === 'connected') {
+    if (!this.#streams.hasStreams || this.#connection.isConnected) {
       this.#blockageWatch.clear()
-    } else if (this.#connection?.localDescription) {
+    } else if (this.#connection.current?.localDescription) {
       this.#blockageWatch.start()
     }
   }
 
   #findBlockedReason(): MediaBlockedReason {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
-    return this.#connection === undefined
-      ? 'no-answer'
-      : diagnoseBlockage(this.#connection, expectsTurn)
+    const connection = this.#connection.current
+    return connection === undefined ? 'no-answer' : diagnoseBlockage(connection, expectsTurn)
   }
 }
 
 function toListedStream({ stream, room, metadata }: SharedStream): ListedStream {
   return { id: stream.id, room: room.name, metadata: toBase64url(metadata) }
-}
-
-function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
-  const { signalingState, connectionState, remoteDescription } = connection
-  return { signalingState, connectionState, hasRemoteDescription: remoteDescription !== null }
 }
 
 /**

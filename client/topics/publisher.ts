@@ -1,10 +1,8 @@
 // Implements `Topic.send`. It validates the arguments, signs the messages in order, and hands them
 // to the gossip machine, which sends them to the topic's *relay* at the edge and to our
 // *neighbours* (the subscribers that we are linked to). subscription.ts runs that machine, and
-// reports the outcomes back through `onOutcome` and `signAgain`.
-//
-// A message is *accepted* once the relay has acknowledged it. With the `confirmations` option, it
-// then waits for that many neighbours to say that they have it.
+// reports the outcomes back through `onOutcome` and `signAgain`. messages-in-flight.ts follows each
+// message from when it is signed until its `send` settles.
 
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -13,22 +11,18 @@ import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type {
-  GossipInput,
-  PublishOutcome,
-  PublishRefusal,
-} from '../../protocol/topics/gossip/types.ts'
+import type { GossipInput, PublishOutcome } from '../../protocol/topics/gossip/types.ts'
 import {
   INFLATED_BYTES_MAX,
   messageCost,
   PUBLISH_RATE,
   rateFor,
 } from '../../protocol/topics/limits.ts'
-import type { MessageFlags, TopicMessage } from '../../protocol/topics/message.ts'
+import type { TopicMessage } from '../../protocol/topics/message.ts'
 import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
 import type { TopicSendOptions } from './api.ts'
 import { messageTooLargeError, type TopicCodec } from './codec.ts'
-import { PredecessorChain } from './predecessor-chain.ts'
+import { MessagesInFlight, type OutgoingMessage, type SendProgress } from './messages-in-flight.ts'
 
 export interface PublisherPorts {
   readonly name: string
@@ -49,30 +43,6 @@ export interface PublisherPorts {
 /** The pause before `announceLastMessage` tries again. */
 const ANNOUNCE_RETRY_MS = 1_000
 
-/** How far a message has got. */
-interface Progress {
-  /** Undefined until the message has been signed. */
-  id?: string
-  /** The id that the message had first, if it has been signed again with a new timestamp. */
-  originalId?: string
-  isAccepted: boolean
-  /** The number of peers that have confirmed the message so far. */
-  confirmations: number
-  readonly confirmationsNeeded: number
-}
-
-interface OutgoingMessage {
-  /** The encoded value, before compression and encryption. */
-  readonly plain: Uint8Array
-  readonly flags: Omit<MessageFlags, 'isCompressed'>
-  readonly progress: Progress
-  /** We settle this when the message has succeeded or failed. */
-  readonly outcome: PromiseWithResolvers<void>
-  /** Aborted when the caller stops waiting. */
-  readonly callSignal: AbortSignal
-  onSigned(message: TopicMessage): void
-}
-
 /** A message's body is a list with the application's value, or an empty list if it has none. */
 function encodeBody(values: [unknown] | []): Uint8Array {
   return encodeCbor(values, 'message')
@@ -80,18 +50,16 @@ function encodeBody(values: [unknown] | []): Uint8Array {
 
 export class Publisher {
   readonly #ports: PublisherPorts
-  /** The signed messages whose `send` has not settled, by id. */
-  readonly #awaitingOutcome = new Map<string, OutgoingMessage>()
+  readonly #inFlight: MessagesInFlight
   /** The promises of all unsettled `send` calls, including those not yet signed. */
   readonly #unsettledCalls = new Set<Promise<void>>()
-  /** Each reliable message names the one before it, so that subscribers can detect gaps. */
-  readonly #predecessors = new PredecessorChain()
   readonly #signing = new SerialQueue()
   readonly #limiter = new RateLimiter()
   #isAnnouncing = false
 
   constructor(ports: PublisherPorts) {
     this.#ports = ports
+    this.#inFlight = new MessagesInFlight(ports.name, (input) => ports.dispatch(input))
   }
 
   async send(value: unknown, options: TopicSendOptions = {}): Promise<void> {
@@ -112,7 +80,7 @@ export class Publisher {
    * detect the gap.
    */
   async announceLastMessage(): Promise<void> {
-    if (this.#predecessors.last === undefined || this.#isAnnouncing) {
+    if (this.#inFlight.lastReliableId === undefined || this.#isAnnouncing) {
       return
     }
 
@@ -153,7 +121,7 @@ export class Publisher {
     const { closed, trace } = this.#ports
     const flags = { priority, isReliable: reliable }
     const confirmationsNeeded = options.confirmations ?? 0
-    const progress: Progress = { isAccepted: false, confirmations: 0, confirmationsNeeded }
+    const progress: SendProgress = { isAccepted: false, confirmations: 0, confirmationsNeeded }
 
     const timeoutError = () => sendTimeoutError(timeoutMs, progress)
     const deadline = { timeoutMs, signal, closed, timeoutError }
@@ -171,23 +139,8 @@ export class Publisher {
 
     await call.finally(() => {
       this.#unsettledCalls.delete(call)
-      this.#cancelIfUnsettled(progress)
+      this.#inFlight.cancelIfUnsettled(progress)
     })
-  }
-
-  /** A message that still awaits its outcome when its call ends has timed out or was aborted. */
-  #cancelIfUnsettled({ id, isAccepted }: Progress): void {
-    if (id === undefined || !this.#awaitingOutcome.has(id)) {
-      return
-    }
-
-    this.#awaitingOutcome.delete(id)
-
-    if (!isAccepted) {
-      this.#predecessors.onFailed(id)
-    }
-
-    this.#ports.dispatch({ kind: 'cancel', id })
   }
 
   #signInTurn(outgoing: OutgoingMessage): void {
@@ -204,7 +157,7 @@ export class Publisher {
       flags,
       compressFromBytes: compressFromBytes(),
       edgeNowMs: edgeMs,
-      previousId: this.#predecessors.last,
+      previousId: this.#inFlight.lastReliableId,
       originalId: progress.originalId,
     })
 
@@ -212,15 +165,8 @@ export class Publisher {
       return
     }
 
-    const { id } = signed.message
     this.#chargeRateLimit(signed.message)
-    progress.id = id
-    this.#awaitingOutcome.set(id, outgoing)
-
-    if (flags.isReliable) {
-      this.#predecessors.add(id)
-    }
-
+    this.#inFlight.add(signed.message.id, outgoing)
     outgoing.onSigned(signed.message)
     dispatch({ kind: 'publish', ...signed })
   }
@@ -242,7 +188,7 @@ export class Publisher {
    * device has slept. Signs the message again with the current time, which gives it a new id.
    */
   signAgain(id: string): void {
-    const outgoing = this.#takeRefused(id)
+    const outgoing = this.#inFlight.takeRefused(id)
     if (outgoing !== undefined) {
       outgoing.progress.originalId ??= id
       this.#signInTurn(outgoing)
@@ -251,64 +197,7 @@ export class Publisher {
 
   /** Handles the relay's acceptance or refusal, or a neighbour's confirmation. */
   onOutcome(effect: PublishOutcome): void {
-    switch (effect.kind) {
-      case 'accepted':
-        return this.#onAccepted(effect.id)
-      case 'confirmed':
-        return this.#onConfirmed(effect.id, effect.count)
-      case 'refused':
-        return this.#onRefused(effect)
-    }
-  }
-
-  #onAccepted(id: string): void {
-    this.#predecessors.onAccepted(id)
-
-    const progress = this.#awaitingOutcome.get(id)?.progress
-    if (progress === undefined) {
-      return
-    }
-
-    progress.isAccepted = true
-
-    const needed = progress.confirmationsNeeded
-    if (needed === 0) {
-      this.#succeed(id)
-    } else {
-      this.#ports.dispatch({ kind: 'collectConfirmations', id, needed })
-    }
-  }
-
-  #onConfirmed(id: string, count: number): void {
-    const progress = this.#awaitingOutcome.get(id)?.progress
-    if (progress === undefined) {
-      return
-    }
-
-    progress.confirmations = count
-
-    if (count === progress.confirmationsNeeded) {
-      this.#succeed(id)
-    }
-  }
-
-  #onRefused(refusal: PublishRefusal): void {
-    const outgoing = this.#takeRefused(refusal.id)
-    outgoing?.outcome.reject(refusalError(refusal, this.#ports.name))
-  }
-
-  #succeed(id: string): void {
-    this.#awaitingOutcome.get(id)?.outcome.resolve()
-    this.#awaitingOutcome.delete(id)
-  }
-
-  /** Forgets an id that the relay has refused. Returns its message, if the caller still waits. */
-  #takeRefused(id: string): OutgoingMessage | undefined {
-    const outgoing = this.#awaitingOutcome.get(id)
-    this.#awaitingOutcome.delete(id)
-    this.#predecessors.onFailed(id)
-
-    return outgoing
+    this.#inFlight.onOutcome(effect)
   }
 
   /** Resolves once every message sent so far has succeeded or failed. */
@@ -331,19 +220,7 @@ function checkSendOptions(options: TopicSendOptions): void {
   }
 }
 
-function refusalError({ reason, retryAfterMs }: PublishRefusal, topic: string): WaypostError {
-  if (reason === 'rate-limited') {
-    return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
-      retryAfterMs,
-    })
-  }
-
-  return new WaypostError(reason, `send: this user has read-only access to the topic '${topic}'`, {
-    hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
-  })
-}
-
-function sendTimeoutError(timeoutMs: number, progress: Progress): WaypostError {
+function sendTimeoutError(timeoutMs: number, progress: SendProgress): WaypostError {
   const { confirmations, confirmationsNeeded, isAccepted } = progress
   if (isAccepted) {
     return new WaypostError(
