@@ -19,7 +19,7 @@ import type { StorageCrypto } from '../../../protocol/core/identity/storage/pass
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
 import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
-import { watchEnd } from '../identity/announcements.ts'
+import { watchIdentityEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
@@ -74,9 +74,10 @@ export async function openEarlyStorage(
 
   let early: EarlyStorage | undefined
   try {
-    early = await unlock(pending, name, database, feature).catch(ignoreStorageFailure)
+    early = await decryptStorage(pending, name, database, feature).catch(ignoreStorageFailure)
     return early
   } finally {
+    // On success, the database stays open until the caller calls `early.close()`.
     if (early === undefined) {
       database.close()
     }
@@ -103,7 +104,7 @@ function hasSettled(promise: Promise<object>): Promise<boolean> {
 }
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
-async function unlock(
+async function decryptStorage(
   pending: PendingClient,
   name: string,
   database: Database,
@@ -130,7 +131,7 @@ async function unlock(
 
   const identityId = peerIdText(id)
   const { network = DEFAULT_NETWORK } = pending.options
-  const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
+  const { ended, stop } = watchIdentityEnd(browserDevice, database, name, identityId)
 
   return {
     identityId,
