@@ -56,7 +56,10 @@ export function packagedBuild(): EdgeBuild {
  * Returns the module that runs the edge inside the platform. That module imports `platformSource`
  * as platform.js, and needs the compatibility flag `unsafe_module`.
  */
-export function mainModule({ config, edgeSource }: EdgeBuild, cloud: boolean | CloudOptions | undefined): string {
+export function mainModule(
+  { config, edgeSource }: EdgeBuild,
+  cloud: boolean | CloudOptions | undefined,
+): string {
   const { bindings } = config.durable_objects
   const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))
   const options: PlatformOptions = { ...resolveCloudOptions(cloud), classes }

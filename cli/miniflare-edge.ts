@@ -7,10 +7,10 @@ import { join } from 'node:path'
 import type { Controls } from '../protocol/testing/controls.ts'
 import { CommandError } from './command-error.ts'
 import { Gateway } from './gateway.ts'
-import { PlatformClient } from './platform-client.ts'
-import { WAYPOST_FOLDER } from './tools.ts'
 import type { LaunchOptions } from './launch-options.ts'
 import { toMiniflareOptions } from './miniflare-options.ts'
+import { PlatformClient } from './platform-client.ts'
+import { WAYPOST_FOLDER } from './tools.ts'
 
 export interface MiniflareEdge {
   readonly gateway: Gateway

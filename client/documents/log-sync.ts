@@ -23,13 +23,13 @@ import type { LogConnection } from './log-connection.ts'
 import { LogConnector } from './log-connector.ts'
 import { LogContent } from './log-content.ts'
 import { LogReader } from './log-reader.ts'
+import { LogWriter } from './log-writer.ts'
 import { RosterWriter } from './roster-writer.ts'
 import { SchemaGuard } from './schema-guard.ts'
 import type { ServerWriter } from './server-writer.ts'
 import { SyncCalls } from './sync-calls.ts'
 import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 import { readVersion, type StoredVersion } from './version-reader.ts'
-import { LogWriter } from './log-writer.ts'
 
 export class LogSync {
   readonly #options: LogSyncOptions

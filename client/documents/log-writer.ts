@@ -1,6 +1,7 @@
 // The writing half of log-sync.ts. It decides in which order a client writes to a document's *log*
 // at the edge: only after it has read the whole log, then changes to the *roster* (the signed list
-// of members), and then its edits. It writes a *checkpoint* (a snapshot) when the edge asks for one.
+// of members), and then its edits. It writes a *checkpoint* (a snapshot) when the edge asks for
+// one.
 
 import type { SyncState } from '../../protocol/documents/sync-state.ts'
 import { CheckpointWriter } from './checkpoint-writer.ts'
@@ -36,7 +37,10 @@ export class LogWriter {
   readonly #checkpointWriter: CheckpointWriter
   readonly #syncCalls: SyncCalls
 
-  constructor(options: LogSyncOptions, { state, connections, opener, schemaGuard, rosterWriter, syncCalls }: SharedWithReader) {
+  constructor(
+    options: LogSyncOptions,
+    { state, connections, opener, schemaGuard, rosterWriter, syncCalls }: SharedWithReader,
+  ) {
     this.#options = options
     this.#state = state
     this.#connections = connections

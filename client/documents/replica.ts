@@ -24,11 +24,11 @@ import type { DocumentPresence } from './presence.ts'
 import { type OutgoingPresence, PresenceSync } from './presence-sync.ts'
 import { type LoadedDocument, loadFromEarlyDocument, loadFromStorage } from './replica-loading.ts'
 import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
+import { ReplicaQueues } from './replica-queues.ts'
 import type { StoredCopy } from './stored-copy.ts'
 import type { SyncPeer, UpdateSource } from './sync-peer.ts'
 import { UnloggedUpdates } from './unlogged-updates.ts'
 import { hasContent } from './updates.ts'
-import { ReplicaQueues } from './replica-queues.ts'
 
 export class Replica {
   /** The document's id as text. */

@@ -16,9 +16,9 @@ import { isCheckpoint, type LogRow } from './log-rows.ts'
 import { type EditTimes, PendingSet } from './pending-set.ts'
 import type { PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
+import { StoredLog } from './stored-log.ts'
 import { findHarmfulUpdates } from './updates.ts'
 import { WriteBuffer, type WriteTarget } from './write-buffer.ts'
-import { StoredLog } from './stored-log.ts'
 
 export interface StoredCopyOptions extends WriteTarget {
   /** The document's id as text. */

@@ -7,7 +7,11 @@ import { getEdges, watchNetwork } from '../core/internals.ts'
 import type { Leadership } from './leadership.ts'
 
 /** Calls `rejoin` when the network changes while this tab is not the leader. */
-export function watchEnvironment(host: FeatureHost, leadership: Leadership, rejoin: () => void): void {
+export function watchEnvironment(
+  host: FeatureHost,
+  leadership: Leadership,
+  rejoin: () => void,
+): void {
   const { signal } = host
   const { clock } = host.edge
   const edges = getEdges(host)

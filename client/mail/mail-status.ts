@@ -24,7 +24,10 @@ export interface MailStatus {
   readonly error?: string
 }
 
-export function describeMail(leadership: Leadership, { isClosed }: { isClosed: boolean }): MailStatus {
+export function describeMail(
+  leadership: Leadership,
+  { isClosed }: { isClosed: boolean },
+): MailStatus {
   const { leader, storageProblem } = leadership
   const status: MailStatus = {
     state: isClosed ? 'closed' : describeOpenState(leadership),
@@ -37,7 +40,11 @@ export function describeMail(leadership: Leadership, { isClosed }: { isClosed: b
   return problem === undefined ? status : { ...status, error: String(problem) }
 }
 
-function describeOpenState({ leader, isFollower, storageProblem }: Leadership): 'opening' | 'waiting' | MailboxState {
+function describeOpenState({
+  leader,
+  isFollower,
+  storageProblem,
+}: Leadership): 'opening' | 'waiting' | MailboxState {
   if (isFollower) {
     return storageProblem === undefined ? 'waiting' : 'failed'
   }

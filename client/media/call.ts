@@ -15,10 +15,10 @@ import type { ListedStream, Signal, SignalContent } from '../../protocol/media/s
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity, withLowHostPriority } from '../core/internals.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
+import { CallConnection, MalformedSignalError, throwMalformedSignal } from './call-connection.ts'
 import { CallStreams } from './call-streams.ts'
 import { SignalSender } from './signal-sender.ts'
 import type { OutgoingStreams } from './tracks.ts'
-import { CallConnection, MalformedSignalError, throwMalformedSignal } from './call-connection.ts'
 
 export interface CallStatus {
   readonly peer: string
@@ -211,7 +211,8 @@ export class Call {
         return
 
       case 'start':
-        void this.#connection.runOperation(connection, effect.operation)
+        void this.#connection
+          .runOperation(connection, effect.operation)
           .catch((error) => this.#reportFailure(error))
           .then(() => this.#dispatch({ kind: 'operationSettled' }))
         return

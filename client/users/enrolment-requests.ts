@@ -6,7 +6,7 @@
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { EnrolRequest } from '../../protocol/users/directory.ts'
 import type { EdgeAccess, FeatureHost } from '../core/index.ts'

@@ -13,9 +13,9 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { checkOptions, type EdgeAccess, type FeatureHost, oncePer } from '../core/index.ts'
 import { getAccount, getEdges, hasFeature } from '../core/internals.ts'
 import { EdgeEnrolment } from './edge-enrolment.ts'
+import { type EnrolmentRequestOptions, EnrolmentRequests } from './enrolment-requests.ts'
 import { type FirstOutcome, waitForAcceptance } from './first-acceptance.ts'
 import type { OwnEntryStore } from './own-entry.ts'
-import { type EnrolmentRequestOptions, EnrolmentRequests } from './enrolment-requests.ts'
 
 /**
  * How long the first `connect()` waits for the edge. After that it resolves, and a refusal closes
