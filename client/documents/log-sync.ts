@@ -65,7 +65,7 @@ export class LogSync {
       state,
       beginAttempt: () => this.#admission.beginConnection(),
       onFrame: (connection, frame) => this.#receive(connection, frame),
-      onDisconnect: () => this.#writer.editWriter.cancelAlarm(),
+      onDisconnect: () => this.#writer.cancelScheduledAppend(),
       onPermanentRefusal: (error) => this.#rosterWriter.rejectTasks(error),
     })
 
@@ -226,7 +226,7 @@ export class LogSync {
 
   /** The code of what keeps us from reading the log, or else from appending our edits. */
   get problem(): SyncProblem | undefined {
-    return this.#state.connectionProblem ?? this.#writer.editWriter.problem
+    return this.#state.connectionProblem ?? this.#writer.problem
   }
 
   /**
@@ -282,7 +282,7 @@ export class LogSync {
 
   /** True if this client may append edits to the log. */
   get mayAppend(): boolean {
-    return this.#writer.editWriter.mayAppend
+    return this.#writer.mayAppend
   }
 
   /** True if our edits may go to others. They may not while a thief could know the current keys. */

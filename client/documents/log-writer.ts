@@ -1,9 +1,8 @@
 // The writing half of log-sync.ts. It decides in which order a client writes to a document's *log*
 // at the edge: only after it has read the whole log, then changes to the *roster* (the signed list
-// of members), and then its edits. It writes a *checkpoint* (a snapshot) when the edge asks for
-// one.
+// of members), and then its edits. It writes a *checkpoint* (a snapshot) on the edge's request.
 
-import type { SyncState } from '../../protocol/documents/sync-state.ts'
+import type { SyncProblem, SyncState } from '../../protocol/documents/sync-state.ts'
 import { CheckpointWriter } from './checkpoint-writer.ts'
 import { ContentUploader } from './content-uploader.ts'
 import { EditWriter } from './edit-writer.ts'
@@ -73,9 +72,18 @@ export class LogWriter {
     })
   }
 
+  /** The code of what keeps us from appending our edits. */
+  get problem(): SyncProblem | undefined {
+    return this.editWriter.problem
+  }
+
+  get mayAppend(): boolean {
+    return this.editWriter.mayAppend
+  }
+
   /** True if our edits may go to others. They may not while a thief could know the current keys. */
   get mayShareEdits(): boolean {
-    return this.editWriter.mayAppend && !this.#options.membership.mustRotate
+    return this.mayAppend && !this.#options.membership.mustRotate
   }
 
   get checkpointUpload(): Promise<void> | undefined {
@@ -124,6 +132,10 @@ export class LogWriter {
     if (this.#state.isCurrent && !this.#connections.isClosed) {
       this.editWriter.setAlarm()
     }
+  }
+
+  cancelScheduledAppend(): void {
+    this.editWriter.cancelAlarm()
   }
 
   /**
