@@ -4,6 +4,7 @@
 import type { DocumentAccess } from '../../../client/documents/access-types.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import type { RosterTask } from '../../../client/documents/sync-types.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { documentId } from '../../../protocol/documents/crypto/document-id.ts'
 import { type MemberKeys, memberKeys } from '../../../protocol/documents/crypto/member-keys.ts'
@@ -83,7 +84,7 @@ export class SimulatedDocument implements Environment {
     const cancel = replica.logSync.changeRoster({
       build,
       resolve: () => settle('done'),
-      reject: (error) => settle(error.code ?? error.name),
+      reject: (error) => settle((error as WaypostError).code ?? (error as Error).name),
     })
     this.#rosterChanges.push({ replica, cancel })
 
