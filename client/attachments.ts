@@ -1,6 +1,7 @@
 // The entry point of `waypost/attachments`. The first call loads the code.
 
-import type { Attachments } from './attachments/index.ts'
+import { parseReference } from '../protocol/attachments/reference.ts'
+import type { Attachment, Attachments } from './attachments/index.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export type {
@@ -26,4 +27,15 @@ export const attachments: Attachments = {
   download: async (...args) => (await loadAttachments()).download(...args),
   stream: async (...args) => (await loadAttachments()).stream(...args),
   delete: async (...args) => (await loadAttachments()).remove(...args),
+}
+
+/**
+ * Returns true if a value, such as one from another user, is a well-formed reference. Only a
+ * download can tell whether its file exists. With Zod, write `z.custom<Attachment>(isAttachment)`.
+ *
+ * @example
+ * const photos = notes.doc.getArray('photos').toArray().filter(isAttachment)
+ */
+export function isAttachment(value: unknown): value is Attachment {
+  return parseReference(value) !== undefined
 }

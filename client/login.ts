@@ -27,6 +27,7 @@ import { checkServerHasNoSecret, chooseSecret } from './core/edge/login-secret.t
 import { LoginSession } from './core/edge/login-session.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
+import { followClaims } from './login-claims.ts'
 
 interface LoginOptions extends ConnectOptions {
   /** The folder in which identities are stored. `waypost/node` sets it. */
@@ -112,6 +113,7 @@ async function openAsUser(
   Object.assign(client.api, { userId })
 
   followLogin(client, session, lastUser)
+  await followClaims(client, session)
   return client
 }
 

@@ -11,7 +11,7 @@ import type { FeatureHost } from '../core/index.ts'
 import type { Role, SharedDocument } from './api.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
-import { findProblem, findSyncError, isRefusedByRoom } from './replica-problems.ts'
+import { findProblem, findSyncError, isShutOut } from './replica-problems.ts'
 
 /** The base class of `SyncedDocument` (synced-document.ts). */
 export class DocumentStatus {
@@ -31,8 +31,8 @@ export class DocumentStatus {
   // ---- access and syncing -----------------------------------------------------------------------
 
   get role(): Role | undefined {
-    const isShutOut = this.hasLostAccess || isRefusedByRoom(this.#replica)
-    return isShutOut ? undefined : this.#replica.membership.role
+    const hasNoRole = this.hasLostAccess || isShutOut(this.#replica)
+    return hasNoRole ? undefined : this.#replica.membership.role
   }
 
   get synced(): boolean {

@@ -40,17 +40,19 @@ export function findSyncError(replica: Replica): WaypostError | undefined {
 }
 
 /**
- * True from when a document's room refuses the user until the document syncs again, even in a later
- * page load. The document's keys cannot tell us that, because many of the room's users share them.
+ * True from when the user is removed from a document, or refused by its room, until it syncs again,
+ * even in a later page load. Our list of members cannot tell us that: the edge sends a removed
+ * member no newer list, and that of a room's document has only keys that many users share.
  */
-export function isRefusedByRoom({ room, logSync, storedCopy }: Replica): boolean {
-  if (room === undefined || logSync.isSynced) {
+export function isShutOut({ room, logSync, storedCopy }: Replica): boolean {
+  if (logSync.isSynced) {
     return false
   }
 
   const { error, isPermanent, isBan } = logSync.refusal ?? {}
   const isRefusedNow = error?.code === 'not-allowed' && isPermanent && !isBan
-  return isRefusedNow || storedCopy.hasLostRole
+  const isRefusedByRoom = room !== undefined && isRefusedNow
+  return isRefusedByRoom || storedCopy.hasLostRole
 }
 
 /** Returns a problem that reconnecting cannot solve. */

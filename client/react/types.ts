@@ -24,7 +24,10 @@ export interface HandleStatus {
    * hook is still trying.
    */
   readonly error: HookError | undefined
-  /** Opens the handle again, for example after the user has been given access. */
+  /**
+   * Opens the handle again, for example after a login. After `not-allowed` or `removed`, the hook
+   * does that by itself if the user returns to the page and has access again.
+   */
   retry(): void
 }
 

@@ -11,6 +11,7 @@ import type { HandleKind } from './handle-kind.ts'
 import { HandleOwner, type OpenState, STARTING } from './handle-owner.ts'
 import { type HandleRequest, useHandleRequest } from './handle-request.ts'
 import type { HandleStatus, HookError, Pending } from './types.ts'
+import { useReadmission } from './use-readmission.ts'
 import { useSelected } from './values.ts'
 
 interface StatusWithAttempt<Opened> extends HandleStatus {
@@ -62,6 +63,8 @@ export function useHandle<
     const fields = { state: stateUntilOpen, error, ...attempt, ...details, retry }
     return fields as StatusWithAttempt<Opened> & Partial<Details>
   }, [stateUntilOpen, error, currentAttempt, details, retry])
+
+  useReadmission(kind, request, status)
 
   if (status.state !== 'closed') {
     return [handle, status]

@@ -53,18 +53,18 @@ export function usePresence<Presence extends object>(
 }
 
 /**
- * Returns your own entry in a room or a document, and re-renders when your presence changes. It is
+ * Returns the `self` of a room or a document, and re-renders when it changes. It is
  * undefined until that is open.
  *
  * @example
  * const self = useSelf(room)
  * const players = [...(self ? [self] : []), ...usePeers(room)]
  */
-export function useSelf<Presence extends object>(
-  scope: PresenceScope<Presence> | undefined,
-): RoomSelf<Presence> | undefined {
+export function useSelf<Self extends RoomSelf<object>>(
+  scope: (Pick<PresenceScope, 'on'> & { readonly self: Self | undefined }) | undefined,
+): Self | undefined {
   // A room's `self` also changes with its state, and gets new claims by reconnecting.
-  const watch = (scope: PresenceScope<Presence>, onChange: () => void) => [
+  const watch = (scope: Pick<PresenceScope, 'on'>, onChange: () => void) => [
     ...watchOwnPresence(scope, onChange),
     scope.on('state', onChange),
   ]

@@ -12,6 +12,7 @@ import type {
 import { connect, identities } from '../index.ts'
 import type { HandleKind } from './handle-kind.ts'
 import type { HandleStatus } from './types.ts'
+import { useValue } from './use-events.ts'
 import { useHandle } from './use-handle.ts'
 import { useLoginOfOtherTabs, useReconnection } from './use-login.ts'
 
@@ -82,6 +83,9 @@ export function useWaypost(
     edge,
     options,
   )
+
+  // The component reads `waypost.claims` itself, so it only has to render again when they change.
+  useValue(waypost, 'status', (client) => (client as LoggedInWaypost).claims)
 
   // `currentAttempt` is the promise that `connect` has returned in `clientKind.open`.
   const connecting = rawStatus.state === 'closed' ? undefined : (currentAttempt as Connecting)

@@ -133,6 +133,7 @@ export async function authorize(
     userId,
     token,
     id: outcome.id, // The peer id of the user's current identity.
+    claims: access.claims,
     rooms: access.rooms,
     documents: access.documents,
     loggedInAtMs,

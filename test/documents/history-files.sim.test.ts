@@ -1,7 +1,8 @@
 // Tests the files of a mail history with whole clients, in virtual time.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { Attachment } from '../../client/attachments.ts'
+import { z } from 'zod'
+import { type Attachment, isAttachment } from '../../client/attachments.ts'
 import { DAY, errorCode, MINUTE, startTeam, type Team } from '../sim/clients/team.ts'
 
 interface Content {
@@ -243,4 +244,20 @@ it('reports the progress of an upload while its message is pending', async () =>
 
   expect([...seen].filter((progress) => progress !== undefined)).toEqual([0, 0.25, 0.5, 0.75, 1])
   expect(ada.history.messages).toMatchObject([{ state: 'delivered', progress: undefined }])
+})
+
+it('passes a file through a schema with `isAttachment`, which refuses a malformed reference', async () => {
+  const schema = z.object({ file: z.custom<Attachment>(isAttachment) })
+  const [ada, bob] = [await team.device('ada').open(), await team.device('bob').open()]
+  const outbox = await ada.run((waypost) => team.sdk.openMailHistory(waypost, 'dm', { schema }))
+  const inbox = await bob.run((waypost) => team.sdk.openMailHistory(waypost, 'dm', { schema }))
+  const send = (file: Attachment | File) =>
+    ada.run(() => outbox.send({ file }, { to: { userId: 'bob' } }))
+
+  await send(createFile())
+  await team.advance(MINUTE)
+  const received = inbox.messages[0]?.content.file as Attachment
+  expect(received.name).toBe('photo.png')
+
+  await expect(send({ ...received, id: '../admin' })).rejects.toThrow('does not match')
 })

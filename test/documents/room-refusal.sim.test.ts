@@ -127,3 +127,29 @@ it('keeps the edits of a removed member of a shared document in the same way', a
   await team.advance(MINUTE)
   expect(cardsOf(notes).toArray()).toEqual(['after'])
 })
+
+it('gives a removed member of a shared document no role after a reload, until it returns', async () => {
+  const team = await startTeam()
+  const ada = await team.device('ada').open()
+  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const addBob = () => ada.run(() => notes.members.add({ userId: 'bob' }, 'write'))
+  const openCopy = (tab: Tab) => tab.run((waypost) => team.sdk.openDocument(waypost, notes.url))
+
+  let bob = await team.device('bob').open()
+  await addBob()
+  let copy = await openCopy(bob)
+  await bob.run(() => copy.sync())
+  await ada.run(() => notes.members.remove({ userId: 'bob' }))
+  await team.until(() => copy.error?.code === 'removed')
+  await team.advance(MINUTE)
+
+  bob.device.goOffline()
+  bob = await bob.reload()
+  copy = await openCopy(bob)
+  expect(copy.role).toBeUndefined()
+
+  await addBob()
+  bob.device.goOnline()
+  await team.until(() => copy.state === 'connected')
+  expect(copy.role).toBe('write')
+})

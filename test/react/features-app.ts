@@ -138,6 +138,28 @@ function Login({ edge, name = '' }: Props) {
   return button(`${isOnline} ${error?.code}`, retry)
 }
 
+/** Every text that `Member` has rendered. */
+export const shown = new Set<string>()
+
+/** A logged-in user whose access comes and goes. `name` replaces the room's document. */
+function Member({ edge, name }: Props) {
+  const [waypost, { error }] = hooks.useWaypost(edge, { auth: '/login' })
+  const [, room] = hooks.useRoom(waypost, 'acme/board')
+  const [, board] = hooks.useDocument(
+    waypost,
+    name ?? { room: 'acme/board' },
+    name ? {} : { password: 'secret' },
+  )
+
+  const describe = (status: hooks.HandleStatus) => status.error?.code ?? status.state
+  const text = waypost
+    ? `${waypost.claims?.role}, room: ${describe(room)}, board: ${describe(board)} ${board.role}`
+    : `${error?.code}`
+  shown.add(text)
+
+  return button(text, () => {})
+}
+
 /** Crashes if a hook returns a closed handle, as an effect that used the handle would. */
 function Team({ edge, name = '' }: Props) {
   const [waypost, { state, signOut }] = hooks.useWaypost(edge, { identity: name, features: [mail] })
@@ -199,6 +221,7 @@ const COMPONENTS = {
   Account,
   Devices,
   Login,
+  Member,
   Team,
   Messenger,
 }

@@ -2,6 +2,7 @@
 // test/examples/workspace.build.test.ts covers mail, files, members and the lists of documents and
 // devices.
 
+import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { attachments } from '../../client/attachments.ts'
 import { openDocument } from '../../client/documents/index.ts'
@@ -9,12 +10,15 @@ import { createIdentitySecret, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { bundleClient } from '../../scripts/client-bundle.ts'
+import { Browser } from '../server/login-app.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser, openUser, secretOf } from '../support/users.ts'
+
+const returnTo = (page: Page) => page.evaluate("dispatchEvent(new Event('focus'))")
 
 describe('a component', () => {
   let edge: LocalEdge
@@ -252,6 +256,58 @@ describe('a component', () => {
     status = 200
     await page.click('button')
     await shows('true undefined') // Only the mailbox has a socket, so mail works again.
+  })
+
+  it('opens what was refused when the user returns to the page and has access again', async () => {
+    const closed = await LocalEdge.start({ vars: CLOSED })
+    onTestFinished(() => closed.stop())
+    const userId = newUser('ada')
+    const server = await new Browser(closed.url).logIn(userId, { claims: { role: 'editor' } })
+    const { page, render, shows } = await open(closed.url)
+
+    let isSuspended = false
+    await page.route('**/login', async (route) => {
+      const body = route.request().postData()
+      const headers = { 'Content-Type': 'application/json' }
+      const response = await server.auth({ method: 'POST', headers, body })
+      await route.fulfill({ status: isSuspended ? 403 : 200, body: await response.text() })
+    })
+
+    const grant = (access: object) => Object.assign(server.session ?? {}, access)
+    await render('Member')
+    await shows('editor, room: connected, board: connected write')
+
+    grant({ rooms: [], claims: { role: 'guest' } })
+    await server.backend.revoke(userId)
+    await shows('guest, room: not-allowed, board: not-allowed undefined')
+
+    // An attempt that is refused again changes nothing on the page.
+    await page.evaluate('app.shown.clear()')
+    await Promise.all([page.waitForResponse('**/login'), returnTo(page)])
+    await page.waitForTimeout(500)
+    expect(await page.evaluate('[...app.shown]')).toEqual([])
+
+    const showsOnReturn = (text: string) =>
+      expect.poll(() => returnTo(page).then(() => page.textContent('button'))).toBe(text)
+
+    grant({ rooms: ['acme/*'], claims: { role: 'editor' } })
+    await showsOnReturn('editor, room: connected, board: connected write')
+
+    isSuspended = true
+    await server.backend.revoke(userId)
+    await shows('not-allowed')
+    isSuspended = false
+    await showsOnReturn('editor, room: connected, board: connected write')
+
+    const admin = await new Browser(closed.url).logIn(newUser('bob'))
+    const notes = await openDocument(await admin.connect(), 'notes')
+    await notes.members.add({ userId }, 'write')
+    await render('Member', notes.url)
+    await shows('editor, room: connected, board: connected write')
+    await notes.members.remove({ userId })
+    await shows('editor, room: connected, board: removed undefined')
+    await notes.members.add({ userId }, 'read')
+    await showsOnReturn('editor, room: connected, board: connected read')
   })
 })
 

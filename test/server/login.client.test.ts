@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
-import { connect } from '../../client/index.ts'
+import { connect, type LoggedInWaypost } from '../../client/index.ts'
 import { connect as connectNode } from '../../client/node/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import {
@@ -71,6 +71,26 @@ describe('a page load', () => {
 
     laptop.isOffline = false
     await offline.join('acme/board')
+  })
+
+  it("knows the user's claims before any join, follows them, and has them offline", async () => {
+    const browser = await loggedIn(newUser(), { claims: { role: 'editor' } })
+    const waypost = (await browser.connect()) as LoggedInWaypost
+    expect(waypost.claims).toEqual({ role: 'editor' })
+
+    let announced: unknown
+    waypost.on('status', () => {
+      announced = waypost.claims
+    })
+    await waypost.join('acme/board')
+    Object.assign(browser.session ?? {}, { claims: { role: 'viewer' } })
+    await browser.backend.revoke(waypost.userId)
+    await expect.poll(() => announced).toEqual({ role: 'viewer' })
+    await expect.poll(() => waypost.status().online).toBe(true)
+    await waypost.close()
+
+    browser.isOffline = true
+    expect(await browser.connect()).toHaveProperty('claims', { role: 'viewer' })
   })
 
   it.each([

@@ -2,6 +2,7 @@
 
 import type {
   ChannelName,
+  DeclaredClaims,
   DeclaredMessage,
   DeclaredPresence,
   DeclaredReply,
@@ -113,6 +114,11 @@ export interface Waypost extends Closable {
 export interface LoggedInWaypost extends Waypost {
   /** The user whom your login handler has named. */
   readonly userId: string
+  /**
+   * The claims that your login handler last gave this user, if any. They are stored on the device,
+   * so they are also known offline. The `status` event reports a change.
+   */
+  readonly claims: Readonly<DeclaredClaims> | undefined
 }
 
 /** The options of `waypost.signOut()`. */

@@ -15,6 +15,8 @@ export class LoginGrants {
    * and must not close the client before the user's data has been deleted.
    */
   isSigningOut = false
+  /** Called with each later grant. */
+  onGrant: ((grant: LoginGrant) => void) | undefined
   readonly #loginEnd = Promise.withResolvers<WaypostError>()
   readonly #auth: Auth
   readonly #userId: string
@@ -127,6 +129,7 @@ export class LoginGrants {
     this.latest = grant
     this.#grantedAtMs = leaseClockMs()
     this.#renewalError = undefined
+    this.onGrant?.(grant)
   }
 }
 

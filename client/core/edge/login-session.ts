@@ -47,6 +47,11 @@ export class LoginSession implements Login {
     return this.#grants.latest
   }
 
+  /** Sets the one listener that is called with each new grant. */
+  setGrantListener(listener: (grant: LoginGrant) => void): void {
+    this.#grants.onGrant = listener
+  }
+
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
   request(request: LoginRequest): Promise<LoginGrant> {
     return this.#grants.request(request)

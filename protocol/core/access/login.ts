@@ -32,7 +32,7 @@ export interface LoginRequest {
 }
 
 /** The body of a successful response: what the page needs to connect as this user. */
-export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
+export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents'> {
   readonly userId: string
   readonly token: string
   /** The peer id of the user's current identity. It is absent until the user has enrolled. */

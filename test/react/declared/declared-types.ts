@@ -2,7 +2,7 @@
 // server. `npm run typecheck` compiles this file, and nothing runs it.
 
 import { expectTypeOf } from 'vitest'
-import type { Connecting, Peer, Presence, Room, Waypost } from 'waypost'
+import type { Connecting, LoggedInWaypost, Peer, Presence, Room, Waypost } from 'waypost'
 import { getAwareness, openDocument, openMailHistory, type SharedDocument } from 'waypost/documents'
 import {
   useChannel,
@@ -117,6 +117,8 @@ export function useDocumentHooks(waypost: Waypost, game: Room<Player> | undefine
   expectTypeOf(notes?.presence).toEqualTypeOf<Partial<Presence> | undefined>()
   expectTypeOf(usePeers(notes, (peer) => peer.userId)).toEqualTypeOf<string[]>()
 
+  expectTypeOf(useSelf(notes)).toEqualTypeOf<SharedDocument['self']>()
+
   const [draft] = useDocument<Caret>(waypost, { room: 'team' })
   expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<
     (Partial<Caret> & object)[]
@@ -163,6 +165,7 @@ export function useHooks(waypost: Waypost): void {
   const [room] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
   expectTypeOf(usePeers(room, (peer) => peer.presence.name)).toEqualTypeOf<(string | undefined)[]>()
   expectTypeOf(useSelf(room)?.presence).toEqualTypeOf<Presence | undefined>()
+  expectTypeOf(useSelf(room)).toEqualTypeOf(room?.self)
 
   const [chat] = useChannel(room, 'chat')
   useListener(chat, 'message', (text, { from }) => {
@@ -188,7 +191,8 @@ export async function server(backend: Backend): Promise<void> {
   expectTypeOf(user?.claims?.role).toEqualTypeOf<'teacher' | 'student' | undefined>()
 }
 
-export function claims(peer: Peer): void {
+export function claims(peer: Peer, waypost: LoggedInWaypost): void {
+  expectTypeOf(waypost.claims?.role).toEqualTypeOf<'teacher' | 'student' | undefined>()
   expectTypeOf<{ userId: 'ada'; claims: { role: 'teacher' } }>().toExtend<LoginAccess>()
   expectTypeOf<{ userId: 'ada'; claims: { role: 'taecher' } }>().not.toExtend<LoginAccess>()
   expectTypeOf<{ claims: { role: 'taecher' } }>().not.toExtend<Access>()
