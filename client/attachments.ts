@@ -1,6 +1,5 @@
 // The entry point of `waypost/attachments`. The first call loads the code.
 
-import { parseReference } from '../protocol/attachments/reference.ts'
 import type { Attachment, Attachments } from './attachments/index.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
@@ -30,12 +29,17 @@ export const attachments: Attachments = {
 }
 
 /**
- * Returns true if a value, such as one from another user, is a well-formed reference. Only a
- * download can tell whether its file exists. With Zod, write `z.custom<Attachment>(isAttachment)`.
+ * Returns true if a value, such as one from another user, has the fields of an `Attachment`. A
+ * download verifies their content. With Zod, write `z.custom<Attachment>(isAttachment)`.
  *
  * @example
  * const photos = notes.doc.getArray('photos').toArray().filter(isAttachment)
  */
 export function isAttachment(value: unknown): value is Attachment {
-  return parseReference(value) !== undefined
+  const { name, type, size, id, key, hash, document, room } = (value ?? {}) as Partial<Attachment>
+  const isText = (field: unknown) => typeof field === 'string'
+
+  const hasRequiredFields = [name, type, id, key, hash].every(isText) && Number.isInteger(size)
+  const hasValidOwner = [document, room].every((field) => field === undefined || isText(field))
+  return hasRequiredFields && hasValidOwner
 }

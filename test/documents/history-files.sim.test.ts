@@ -259,5 +259,5 @@ it('passes a file through a schema with `isAttachment`, which refuses a malforme
   const received = inbox.messages[0]?.content.file as Attachment
   expect(received.name).toBe('photo.png')
 
-  await expect(send({ ...received, id: '../admin' })).rejects.toThrow('does not match')
+  await expect(send({ ...received, size: Number.NaN })).rejects.toThrow('does not match')
 })
