@@ -349,8 +349,7 @@ export interface HostMap<T> {
    * Sets the value of a key. It accepts the same values as a message.
    *
    * @throws {WaypostError} `not-allowed` unless this tab is the host, or if the document shows that
-   * a later host has already written the key. If this tab is still the host 30 seconds after such
-   * an error, that write counts as forged, and can be replaced.
+   * a later host has already written the key.
    */
   set(key: string, value: T): void
   /** Removes a key and its value. It throws in the same cases as `set`. */

@@ -35,15 +35,6 @@ interface Write {
 const TERM_LEAD_MAX_MS = 60_000
 
 /**
- * A host is replaced only after losing its connection, which it notices within 14 seconds. So if it
- * still has its term this long after seeing a later host's write, that write has been forged.
- */
-const FORGED_AFTER_MS = 30_000
-
-/** When each write with a later term first kept this host from writing. */
-const blockingSinceMs = new WeakMap<Write, number>()
-
-/**
  * Returns a map that everyone can read, and that only the room's host can write. It is stored in
  * the document's Y.Array called `name`.
  *
@@ -77,14 +68,13 @@ export function hostMap<T>(
 
     const earlier = writesTo(key)
     const isRival = (other: Write) => other.key === key && other.room === room.name
+    const possibleTermMax = room.now() + TERM_LEAD_MAX_MS
 
-    // Each of these writes has to start its wait now, so we must not stop at the first.
-    const laterWrites = earlier.filter((other) => isRival(other) && other.term > term)
-    const credibleWrites = laterWrites.filter((other) => mayBeGenuine(other, room.now()))
-    if (credibleWrites.length > 0) {
+    const isByLaterHost = (other: Write) => other.term > term && other.term <= possibleTermMax
+    if (earlier.filter(isRival).some(isByLaterHost)) {
       const message = `hostMap: a later host has written '${key}' in '${name}'`
       throw new WaypostError('not-allowed', message, {
-        hint: 'Wait for the `host` event. If none comes in 30 seconds, the write was forged, and you can replace it.',
+        hint: 'Wait for the `host` event. If none comes, the write was forged, so join again.',
       })
     }
 
@@ -106,15 +96,6 @@ export function hostMap<T>(
     values: () => [...read(listWrites(writes)).values()],
     on: createOn(writes),
   }
-}
-
-/** Judges a write whose term is later than that of this host. */
-function mayBeGenuine(write: Write, nowMs: number): boolean {
-  const sinceMs = blockingSinceMs.get(write) ?? nowMs
-  blockingSinceMs.set(write, sinceMs)
-
-  const isTermPossible = write.term <= nowMs + TERM_LEAD_MAX_MS
-  return isTermPossible && nowMs - sinceMs < FORGED_AFTER_MS
 }
 
 function listWrites(writes: YArray<unknown>): Write[] {

@@ -60,23 +60,6 @@ it('lets the host replace a write whose term lies in the future', () => {
   expect([host.map.get('coin'), forger.map.get('coin')]).toEqual(['ada', 'ada'])
 })
 
-it('replaces a write with a plausible term if the host has kept its role for 30 seconds', () => {
-  const [host, forger] = [player(10), player(20, { clientID: 1 })]
-  const clock = vi.spyOn(host.room, 'now')
-  const write = () => host.map.set('coin', 'ada')
-  forger.map.set('coin', 'forged')
-  merge(host, forger)
-
-  expect(write).toThrow('a later host')
-  clock.mockReturnValue(NOW_MS + 29_000)
-  expect(write).toThrow('a later host')
-
-  clock.mockReturnValue(NOW_MS + 30_000)
-  write()
-  merge(host, forger)
-  expect([host.map.get('coin'), forger.map.get('coin')]).toEqual(['ada', 'ada'])
-})
-
 const FORGED = { key: 'coin', room: 'other', term: 1, revision: 1, value: undefined }
 
 it.each([
