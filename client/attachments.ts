@@ -1,6 +1,6 @@
 // The entry point of `waypost/attachments`. The first call loads the code.
 
-import type { Attachments } from './attachments/index.ts'
+import type { Attachment, Attachments } from './attachments/index.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export type {
@@ -26,4 +26,20 @@ export const attachments: Attachments = {
   download: async (...args) => (await loadAttachments()).download(...args),
   stream: async (...args) => (await loadAttachments()).stream(...args),
   delete: async (...args) => (await loadAttachments()).remove(...args),
+}
+
+/**
+ * Returns true if a value, such as one from another user, has the fields of an `Attachment`. A
+ * download verifies their content. With Zod, write `z.custom<Attachment>(isAttachment)`.
+ *
+ * @example
+ * const photos = notes.doc.getArray('photos').toArray().filter(isAttachment)
+ */
+export function isAttachment(value: unknown): value is Attachment {
+  const { name, type, size, id, key, hash, document, room } = (value ?? {}) as Partial<Attachment>
+  const isText = (field: unknown) => typeof field === 'string'
+
+  const hasRequiredFields = [name, type, id, key, hash].every(isText) && Number.isInteger(size)
+  const hasValidOwner = [document, room].every((field) => field === undefined || isText(field))
+  return hasRequiredFields && hasValidOwner
 }

@@ -15,6 +15,7 @@ export class LoginGrants {
   #latest: LoginGrant | undefined
   #grantedAtMs = 0
   #isSigningOut = false
+  #onGrant: ((grant: LoginGrant) => void) | undefined
   #renewal: Promise<LoginGrant> | undefined
   /** Why the last renewal failed. Cleared by the next grant. */
   #renewalError: WaypostError | undefined
@@ -35,6 +36,11 @@ export class LoginGrants {
 
   get isSigningOut(): boolean {
     return this.#isSigningOut
+  }
+
+  /** The listener is called with each later grant. */
+  setGrantListener(listener: (grant: LoginGrant) => void): void {
+    this.#onGrant = listener
   }
 
   /** Resolves when the client has to close, with the reason. */
@@ -144,6 +150,7 @@ export class LoginGrants {
     this.#latest = grant
     this.#grantedAtMs = leaseClockMs()
     this.#renewalError = undefined
+    this.#onGrant?.(grant)
   }
 }
 
