@@ -75,7 +75,7 @@ export class ClientSender implements ChannelOwner {
     // What must not wait behind earlier messages, such as a reply, has its own queue in the link.
     const queue = options.isUnordered ? 'replies' : 'messages'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
-    return link.send(queue, bytes, { ...options, timeoutMs })
+    return link.send(queue, bytes, { ...options, timeoutMs, room: NO_ROOM })
   }
 
   /**

@@ -11,7 +11,7 @@ import type { World } from './simulator.ts'
 
 export interface LinkListener {
   delivered(lane: Lane, data: Uint8Array): void
-  settled(sendId: number, outcome: 'acknowledged' | 'timeout' | 'abandoned'): void
+  settled(sendId: number, outcome: 'acknowledged' | 'timeout' | 'abandoned' | 'withdrawn'): void
   relay(payload: Uint8Array): void
   canRelay(): boolean
   newEpoch(): number

@@ -17,7 +17,7 @@ interface SentMessage {
   readonly by: Client
   readonly to: string
   readonly text: string
-  outcome: 'acknowledged' | 'timeout' | 'abandoned' | undefined
+  outcome: 'acknowledged' | 'timeout' | 'abandoned' | 'withdrawn' | undefined
   deliveries: number
 }
 

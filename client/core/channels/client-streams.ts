@@ -8,16 +8,18 @@ import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
+import { DEPARTED_GRACE_MS, ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { ClientFeatures } from '../client-features.ts'
 import type { StreamShaper } from '../extensions.ts'
+import { revokedError } from '../link/deliveries.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams, type StreamsLink } from '../streams/link-streams.ts'
 import { RemoteEndpoint } from '../streams/remote.ts'
 import type { PeerStream, WaypostStream } from '../streams/stream.ts'
 import { Downloads } from './files/receive.ts'
+import { NO_ROOM } from './messages.ts'
 import { routeStream, type StreamReceivers } from './stream-router.ts'
 import { notConnectedError } from './transfers.ts'
 
@@ -43,6 +45,8 @@ export class ClientStreams {
    */
   readonly #endedMachines = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads
+  /** One for each member whose grace period is running (see `onDeparted`). */
+  readonly #graceTimers = new Set<ReturnType<typeof setTimeout>>()
 
   constructor(client: StreamsClient) {
     this.#client = client
@@ -88,6 +92,39 @@ export class ClientStreams {
    */
   failAll(link: PeerLink): void {
     this.#streamsByLink.get(link)?.failAll()
+  }
+
+  /** Ends the streams of the rooms to which the link's endpoint has lost access. */
+  withdraw(link: PeerLink, rooms: readonly string[]): void {
+    this.#streamsByLink.get(link)?.withdraw(rooms, revokedError())
+  }
+
+  /**
+   * On a closed edge, a member's streams end unless it returns within the grace period, even if its
+   * link lives on. We might never learn that it has lost its access while it was outside the room.
+   */
+  onDeparted(member: Endpoint, room: string): void {
+    const link = this.#client.links.findByEndpoint(member)
+    const isEdgeClosed = member.access !== undefined
+    if (link === undefined || !isEdgeClosed || !this.#streamsByLink.has(link)) {
+      return
+    }
+
+    const timer = setTimeout(() => {
+      this.#graceTimers.delete(timer)
+      this.#withdrawUnlessBack(link, room)
+    }, DEPARTED_GRACE_MS)
+    this.#graceTimers.add(timer)
+  }
+
+  #withdrawUnlessBack(link: PeerLink, room: string): void {
+    const members = this.#client.rooms.views.get(room)?.members.current ?? []
+    if (members.some(({ connectionId }) => connectionId === link.connectionId)) {
+      return
+    }
+
+    const rooms = link.rights.hasLostAccess ? [room, NO_ROOM] : [room]
+    this.#streamsByLink.get(link)?.withdraw(rooms, notConnectedError())
   }
 
   /** Fails the link's streams on our side. The peer can learn of that only over a later link. */
@@ -141,6 +178,10 @@ export class ClientStreams {
     }
 
     this.#streamsByLink.clear()
+
+    for (const timer of this.#graceTimers) {
+      clearTimeout(timer)
+    }
   }
 
   #ensureStreams(link: PeerLink): LinkStreams {

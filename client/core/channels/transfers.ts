@@ -129,6 +129,7 @@ export async function openWithHeader(
 
   const stream = await owner.openStream(endpoint)
   stream.bindToRoom(owner.room, { isFile })
+  abortUnlessRecipient(owner, endpoint, stream)
   stream.applyCallLimits(limits)
 
   const length = Uint8Array.of(bytes.length >> 8, bytes.length & 0xff)
@@ -137,6 +138,18 @@ export async function openWithHeader(
   writer.releaseLock()
 
   return stream
+}
+
+/** Throws if the endpoint has left or lost its access while the code for streams was loading. */
+function abortUnlessRecipient(owner: TransferOwner, endpoint: Endpoint, stream: PeerStream): void {
+  try {
+    if (findRecipient(owner, endpoint).connectionId !== endpoint.connectionId) {
+      throw notConnectedError()
+    }
+  } catch (error) {
+    stream.abort(error)
+    throw error
+  }
 }
 
 /**

@@ -9,7 +9,7 @@ import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { LinkVia } from '../base/endpoint.ts'
 
-type DeliveryFailure = 'timeout' | 'abandoned' | Rejection
+type DeliveryFailure = 'timeout' | 'abandoned' | 'withdrawn' | Rejection
 
 interface Delivery {
   readonly lane: Lane
@@ -109,6 +109,10 @@ export class Deliveries {
       )
     }
 
+    if (outcome === 'withdrawn') {
+      return revokedError()
+    }
+
     if (outcome !== 'abandoned') {
       return rejectionError(outcome)
     }
@@ -151,6 +155,11 @@ const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: s
 export function sendAbortedError(signal: AbortSignal | undefined): WaypostError {
   const problem = 'send was aborted; the message may still arrive'
   return new WaypostError('aborted', problem, { cause: signal?.reason })
+}
+
+export function revokedError(): WaypostError {
+  const problem = 'the peer or this client has lost access to the room'
+  return new WaypostError('peer-unreachable', problem, { cause: 'revoked' })
 }
 
 export function rejectionError(cause: Rejection): WaypostError {

@@ -34,6 +34,7 @@ import { nowMs } from '../base/clock.ts'
 import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
+import { NO_ROOM } from '../channels/messages.ts'
 import type { ConnectableLink } from '../webrtc/direct-connections.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
 import { DirectConnector, type DirectConnectorOptions } from './direct-connector.ts'
@@ -46,6 +47,7 @@ import {
   listRooms,
   type Relay,
   type RelayPath,
+  type RoomRelay,
 } from './relay.ts'
 import { SecureLink, type SecureLinkListener, type SecureLinkOptions } from './secure-link.ts'
 import type { LinkSendOptions, PeerLinkSettings } from './send-options.ts'
@@ -67,6 +69,8 @@ export interface PeerLinkOptions extends SecureLinkOptions, DirectConnectorOptio
 }
 
 export interface LinkListener {
+  /** Undefined until either side has opened a stream. */
+  readonly streams: { withdraw(link: PeerLink, rooms: readonly string[]): void } | undefined
   /** Receives a message or datagram of the application. */
   receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, handling: Handling): void
   /**
@@ -238,22 +242,36 @@ export class PeerLink implements Endpoint, ConnectableLink {
   onDeparted(relay: Relay, { access }: Endpoint, departure?: Departure): void {
     this.#lastDeparture = departure ?? this.#lastDeparture
 
-    // The edge has removed the member. A direct connection would outlive that, so we close it.
-    if (departure === 'revoked') {
-      this.closeDirect()
-    }
-
     const path = this.#relays.get(relay)
     this.#relays.delete(relay)
+    const hasLostAllRights = this.rights.onDeparted(relay, access)
+
+    // This comes first, because a change of path resends everything that is unacknowledged.
+    const isRevoked = departure === 'revoked'
+    if (isRevoked) {
+      this.withdraw((relay as RoomRelay).name)
+    }
 
     if (path !== undefined) {
       this.#secure?.removePath(path)
     }
 
-    const hasLostAllRights = this.rights.onDeparted(relay, access)
-    if (hasLostAllRights) {
+    // A direct connection would outlive the member's access, so we close it.
+    if (isRevoked || hasLostAllRights) {
       this.closeDirect()
     }
+  }
+
+  /**
+   * Sends nothing more of what a room has queued, because the endpoint has lost access to it. With
+   * its last room, it also loses the client's own channels. Other rooms and features carry on.
+   */
+  withdraw(room: string): void {
+    const rooms = this.rights.hasLostAccess ? [room, NO_ROOM] : [room]
+
+    this.#heldDatagrams = []
+    this.#listener.streams?.withdraw(this, rooms)
+    this.#runner.dispatch({ kind: 'withdraw', rooms })
   }
 
   /** Asks each relay for its current path. Call this when a room's socket or members change. */
@@ -315,7 +333,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       throw rejectionError('not-in-room')
     }
 
-    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal: abortSignal } = options
+    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal: abortSignal, room } = options
 
     // The settings may lower the queue limit only for the application's messages, so that internal
     // ones still get through. Streams have their own flow control, and need no limit here.
@@ -337,7 +355,16 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     // `Deliveries` gives the message a send id, by which the machine later reports its outcome.
     const start = (sendId: number) =>
-      this.#runner.dispatch({ kind: 'send', sendId, lane, data: bytes, deadlineMs, gate, priority })
+      this.#runner.dispatch({
+        kind: 'send',
+        sendId,
+        lane,
+        data: bytes,
+        deadlineMs,
+        gate,
+        priority,
+        room,
+      })
     const cancel = (sendId: number) => this.#runner.dispatch({ kind: 'cancel', sendId })
 
     const sending = this.#deliveries.begin(lane, abortSignal, start, cancel)

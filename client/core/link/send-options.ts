@@ -18,6 +18,10 @@ export interface LinkSendOptions {
   readonly share?: Share | 'exempt'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
+  /**
+   * The message is withdrawn if its recipient loses access to this room, which may be `NO_ROOM`.
+   */
+  readonly room?: string
 }
 
 /** Applies bandwidth limits to reliable messages. A result of undefined means that none applies. */

@@ -41,7 +41,10 @@ export interface ActiveRoomOwner extends LinkingClient {
     markEnded(room: ActiveRoom): void
   }
   readonly streams:
-    | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
+    | (LinkingClient['streams'] & {
+        closeRoom(room: string): Promise<void>
+        failAll(link: PeerLink): void
+      })
     | undefined
 }
 

@@ -226,7 +226,7 @@ export class KeySession {
     try {
       // Nobody waits longer than this for a key, so the link may then discard the message.
       const options = { timeoutMs: FETCH_DURATION_MAX_MS, signal: this.#closing.signal }
-      await link.send('service', bytes, options)
+      await link.send('service', bytes, { ...options, room: this.#roomName })
       return true
     } catch {
       // The member has left or cannot be reached. Whoever needs the key asks somebody else.

@@ -85,11 +85,12 @@ export class MemberTracker {
 
   /** Call this when the standing of any member may have changed. */
   refilter(): void {
-    const { activeRoom, members, delivery } = this.#room
+    const { name, activeRoom, members, delivery } = this.#room
 
     for (const member of activeRoom.members) {
       const standing = this.standingOf(member)
       if (standing === 'excluded') {
+        this.#client.links.findByEndpoint(member)?.withdraw(name)
         this.onDeparted(member, 'revoked')
       } else if (standing === 'blocked') {
         delivery.setBlocked(member, true)

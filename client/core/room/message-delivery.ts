@@ -270,7 +270,7 @@ export class MessageDelivery {
       return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
     }
 
-    const sending = link.send(lane, bytes, options)
+    const sending = link.send(lane, bytes, { ...options, room: this.#connection.name })
     const onSettled = () => {
       this.#linkSends.delete(sending)
       this.#finishFlushIfDone()
@@ -330,7 +330,7 @@ export class MessageDelivery {
       return
     }
 
-    // A link keeps the messages for a former member in case it returns, which we do not wait for.
+    // A link keeps the messages for a member that has left and may return. We do not wait for that.
     for (const recipient of this.#linkSends.values()) {
       if (this.#outbox.hasMember(recipient)) {
         return

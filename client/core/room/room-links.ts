@@ -7,6 +7,7 @@ import type { ClientServices } from './client-services.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 export interface LinkingClient extends ClientServices {
+  readonly streams: { onDeparted(member: KnownMember, room: string): void } | undefined
   /** Checks the member's key against its user. This must precede any use of the member's rights. */
   verifyMember(room: RoomConnection, member: KnownMember): void
 }
@@ -36,7 +37,15 @@ export function updateLinks(client: LinkingClient, room: LinkedRoom, event: Room
     }
 
     case 'departed':
+      client.streams?.onDeparted(event.member, connection.name)
       return links.departed(connection, event.member, event.departure)
+
+    case 'logEntry':
+      // A member can lose its access after it has left, while messages still wait for its return.
+      if (event.entry.kind === 'revocation') {
+        links.all.get(event.entry.connectionId)?.withdraw(connection.name)
+      }
+      return
 
     case 'entryChanged':
       return client.verifyMember(connection, event.member)

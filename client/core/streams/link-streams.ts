@@ -43,6 +43,8 @@ export class LinkStreams {
   readonly #machine: StreamsMachine
   readonly #runner: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
+  /** The streams that have ended here, while the link may still have some of their data. */
+  readonly #draining = new Set<PeerStream>()
   readonly #port: StreamPort
   /** True if our own client is closing. Streams then fail with `closed`, not `peer-unreachable`. */
   #isClosing = false
@@ -68,6 +70,8 @@ export class LinkStreams {
         // reload.
         if (this.#open.get(stream.id) === stream) {
           this.#open.delete(stream.id)
+          this.#draining.add(stream)
+          void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
         }
       },
     }
@@ -119,6 +123,18 @@ export class LinkStreams {
     }
 
     await this.#flush()
+  }
+
+  /** Fails the streams of these rooms, and sends none of the data that they have written. */
+  withdraw(rooms: readonly string[], error: WaypostError): void {
+    const streams = [...this.#open.values(), ...this.#draining].filter(
+      ({ room }) => room !== undefined && rooms.includes(room),
+    )
+    this.#runner.dispatch({ kind: 'withdraw', streams: new Set(streams.map(({ id }) => id)) })
+
+    for (const stream of streams) {
+      stream.fail('both', error)
+    }
   }
 
   /**

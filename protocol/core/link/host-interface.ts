@@ -38,8 +38,10 @@ export type LinkInput =
       readonly priority?: Priority
       /** Is asked before each piece of the message is sent, so the host can limit its rate. */
       readonly gate?: Gate | undefined
+      /** The room whose content this is, by which the message can be withdrawn. */
+      readonly room?: string | undefined
     }
-  /** Withdraws a message without an effect. If part of it has been sent, it may still arrive. */
+  /** Gives up on a message without an effect. If part of it has been sent, it may still arrive. */
   | { readonly kind: 'cancel'; readonly sendId: number }
   /** Sends unreliable data. */
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
@@ -70,6 +72,8 @@ export type LinkInput =
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
   /** Gives up on all messages that are queued or unacknowledged. */
   | { readonly kind: 'abandon' }
+  /** The peer has lost access to these rooms, so not another byte of their messages is sent. */
+  | { readonly kind: 'withdraw'; readonly rooms: readonly string[] }
   /** Send this at the machine's `wakeAtMs`, and when a `gate` has stopped holding data back. */
   | { readonly kind: 'wake' }
 
@@ -102,7 +106,11 @@ export type LinkEffect =
       readonly via: PathName
     }
   /** We have given up on our message, which may or may not have arrived. */
-  | { readonly kind: 'settled'; readonly sendId: number; readonly outcome: 'timeout' | 'abandoned' }
+  | {
+      readonly kind: 'settled'
+      readonly sendId: number
+      readonly outcome: 'timeout' | 'abandoned' | 'withdrawn'
+    }
   /** The peer has received our message, but will not deliver it to its application. */
   | { readonly kind: 'rejected'; readonly sendId: number; readonly reason: Rejection }
   /** Messages take this path from now on. It is undefined if neither is up, so that they wait. */

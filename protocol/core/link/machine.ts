@@ -17,7 +17,8 @@
 // 1. A message is delivered at most once per epoch, in the order of its lane.
 // 2. Unacknowledged fragments are retained, and are resent when the path changes or after a
 //    timeout.
-// 3. Each message is settled exactly once, as acknowledged, rejected, timed out or abandoned.
+// 3. Each message is settled exactly once, as acknowledged, rejected, timed out, abandoned or
+//    withdrawn.
 // 4. Memory is bounded by the window, the largest message, and the host's queue limit.
 // 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
 
@@ -38,7 +39,7 @@ import { IncomingLanes, LANES } from './incoming-lanes.ts'
 import { RESEND_MIN_MS } from './limits.ts'
 import type { PathMonitor } from './path-monitor.ts'
 import { smoothed } from './round-trip.ts'
-import { SendingLane } from './sender.ts'
+import { type OutgoingMessage, SendingLane } from './sender.ts'
 
 export type { LinkEffect, LinkInput, PathChannel, ReadPosition, Ticket } from './host-interface.ts'
 
@@ -187,7 +188,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#incoming.release(input.lane, input.bytes, this.#path)
 
       case 'abandon':
-        return this.#abandon()
+        return this.#giveUp('abandoned', (sending) => sending.abandon())
+
+      case 'withdraw':
+        return this.#giveUp('withdrawn', (sending) => sending.withdraw(input.rooms))
 
       case 'wake':
         return // `#advance` does whatever has become due.
@@ -420,15 +424,18 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #enqueue(input: Extract<LinkInput, { kind: 'send' }>): void {
-    const { sendId, lane, data, deadlineMs, gate, priority = 'normal' } = input
-    const message = { sendId, data, deadlineMs, gate, priority, sentBytes: 0, isGivenUp: false }
-    this.#getOrCreateLane(lane).push(message)
+    const { lane, priority = 'normal' } = input
+    this.#getOrCreateLane(lane).push({ ...input, priority, sentBytes: 0, isGivenUp: false })
   }
 
-  #abandon(): void {
-    for (const lane of LANES) {
-      for (const { sendId } of this.#sendingLanes[lane]?.abandon() ?? []) {
-        this.#emit({ kind: 'settled', sendId, outcome: 'abandoned' })
+  /** Settles the messages that `take` removes from each lane. */
+  #giveUp(
+    outcome: 'abandoned' | 'withdrawn',
+    take: (sending: SendingLane) => OutgoingMessage[],
+  ): void {
+    for (const sending of Object.values(this.#sendingLanes)) {
+      for (const { sendId } of take(sending)) {
+        this.#emit({ kind: 'settled', sendId, outcome })
       }
     }
   }

@@ -27,7 +27,7 @@ import {
 const FRAGMENTS_AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
 /**
  * Maximum number of fragments per message. It is four times what the largest message needs, and
- * stops floods of empty fragments.
+ * stops floods of tiny fragments.
  */
 const MESSAGE_FRAGMENTS_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
@@ -244,8 +244,9 @@ export class ReceivingLane {
       this.#fragments = []
       this.#messageBytes = 0
       this.#hasSeenMessageStart = true
-    } else if (this.#fragments.length === 0) {
-      // This continues a message that was too large, or whose start we never saw.
+    } else if (this.#fragments.length === 0 || frame.fragment.length === 0) {
+      // This continues a message that was too large, or whose start we never saw. An empty fragment
+      // takes the place of one whose message the sender has withdrawn.
       this.#discard(frame)
       return 'skipped'
     }

@@ -14,6 +14,7 @@ import type { DropReason } from '../base/drops.ts'
 import { type Priority, PriorityQueue, type PrioritySettings } from '../base/priority-queue.ts'
 import { Queue } from '../base/queue.ts'
 import type { PathName } from '../base/traffic.ts'
+import { NO_BYTES } from '../base/units.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
 import { FRAGMENT_BYTES_MAX, LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES } from './limits.ts'
 import { ResendTimer } from './resend-timer.ts'
@@ -39,6 +40,8 @@ export interface OutgoingMessage {
   readonly deadlineMs: number
   readonly priority: Priority
   readonly gate?: Gate | undefined
+  /** The room whose content this is, if any. See `withdraw`. */
+  readonly room?: string | undefined
   /** How many bytes of the message have been put into fragments so far. */
   sentBytes: number
   /** True after a timeout or a cancellation. A partly sent message is still sent in full. */
@@ -47,11 +50,12 @@ export interface OutgoingMessage {
 
 interface Fragment {
   readonly seq: number
-  readonly bytes: Uint8Array
+  /** Empty once its message is withdrawn. */
+  bytes: Uint8Array
   readonly message: OutgoingMessage
   /** Whether the fragment begins its message, and whether it ends it. */
-  readonly first: boolean
-  readonly last: boolean
+  first: boolean
+  last: boolean
   /** When and on which path it was last sent. */
   sentAtMs: number
   via: PathName
@@ -374,6 +378,31 @@ export class SendingLane {
     this.timer.reset()
     this.#recovery = undefined
     this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
+
+    return messages
+  }
+
+  /**
+   * Makes sure that no more bytes of these rooms' messages are sent, even of those that were given
+   * up earlier. Returns the ones that were still pending.
+   *
+   * The receiver waits for every sequence number, so the fragments in flight stay, but become
+   * empty. Such a fragment makes the receiver discard what it has of the message.
+   */
+  withdraw(rooms: readonly (string | undefined)[]): OutgoingMessage[] {
+    const isWithdrawn = ({ room }: OutgoingMessage) => rooms.includes(room)
+    const messages = this.#pendingMessages().filter(isWithdrawn)
+    this.#queue.retain((message) => !isWithdrawn(message))
+
+    for (const fragment of this.inFlight) {
+      if (isWithdrawn(fragment.message)) {
+        this.#bytesInFlight -= fragment.bytes.length
+        fragment.message.isGivenUp = true
+        fragment.bytes = NO_BYTES
+        fragment.first = false
+        fragment.last = false
+      }
+    }
 
     return messages
   }

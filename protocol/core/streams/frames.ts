@@ -20,6 +20,7 @@ export const STREAM_FRAME = {
   abandon: 0x57,
   accept: 0x58,
   confirm: 0x59,
+  erased: 0x5a,
 } as const
 
 export const STREAM_REFUSAL = {
@@ -46,6 +47,8 @@ const FRAME = t.union(
     /** The sender does not accept the stream. */
     refuse: { stream, reason: t.code(STREAM_REFUSAL) },
     data: { stream, bytes: t.sized(t.rest) },
+    /** A `data` frame whose bytes the sender has overwritten with zeros. It acts like `reset`. */
+    erased: { stream, bytes: t.sized(t.rest) },
     /** The receiver may send this many more bytes of data. */
     window: { stream, moreBytes: t.u32 },
     /** The sender has finished writing. */
@@ -109,6 +112,20 @@ export function writeDataHeader(streamId: number, length: number, writer: Writer
 
 export function writeStreamFrame(frame: StreamFrame, writer: Writer): void {
   FRAME.write(frame, writer)
+}
+
+/**
+ * Turns the `data` frames of these streams into `erased` frames, in place. The link may have sent
+ * the message already, so its length and its other frames must stay as they are.
+ */
+export function eraseData(message: Uint8Array, streamIds: ReadonlySet<number>): void {
+  for (const frame of decodeStreams(message).frames) {
+    if (frame.kind === 'data' && streamIds.has(frame.stream)) {
+      const frameStart = frame.bytes.byteOffset - message.byteOffset - DATA_HEADER_BYTES
+      message[frameStart] = STREAM_FRAME.erased
+      frame.bytes.fill(0)
+    }
+  }
 }
 
 /** Data is returned as views of the message. Throws a WireError if the message is malformed. */

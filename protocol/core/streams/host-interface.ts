@@ -32,6 +32,11 @@ export type StreamsInput =
   | { readonly kind: 'settled'; readonly sendId: number }
   /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
+  /**
+   * The peer must get no more data of these streams, which may have ended already. This aborts
+   * them, and erases their data from the messages that the link may still send or resend.
+   */
+  | { readonly kind: 'withdraw'; readonly streams: ReadonlySet<number> }
   | { readonly kind: 'wake' }
 
 /** `lost` means that the peer is gone, or no longer knows the stream. */
@@ -41,7 +46,10 @@ export type StreamFailure =
   | { readonly why: 'lost' | 'over-window' }
 
 export type StreamsEffect =
-  /** Send the message on the streams lane, and report `settled` with this `sendId`. */
+  /**
+   * Send the message on the streams lane, and report `settled` with this `sendId`. Do not copy it,
+   * because `withdraw` changes it in place.
+   */
   | { readonly kind: 'send'; readonly sendId: number; readonly message: Uint8Array }
   /** The peer has opened a stream. */
   | { readonly kind: 'opened'; readonly stream: number; readonly label: string }

@@ -1,11 +1,12 @@
 // Tracks the messages that the streams have given to their link, until the peer has acknowledged
 // them. That limits how much is queued in the link, and shows which streams are making progress.
 
+import { eraseData } from './frames.ts'
 import { LANE_UNACKNOWLEDGED_BYTES_MAX, LANE_UNACKNOWLEDGED_MESSAGES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
 interface InFlightMessage {
-  readonly bytes: number
+  readonly bytes: Uint8Array
   /** One entry for each `open`, `data` or `end` frame in this message. */
   readonly senders: readonly Progress[]
 }
@@ -63,11 +64,11 @@ export class InFlightMessages {
   /**
    * Records a message, and returns the send id with which the link will report its acknowledgement.
    */
-  add(bytes: number, streams: readonly Stream[]): number {
+  add(bytes: Uint8Array, streams: readonly Stream[]): number {
     const senders = streams.map((stream) => this.#ensureProgress(stream))
     const sendId = ++this.#lastSendId
     this.#bySendId.set(sendId, { bytes, senders })
-    this.#bytes += bytes
+    this.#bytes += bytes.length
 
     for (const progress of senders) {
       progress.inFlightCount++
@@ -83,12 +84,18 @@ export class InFlightMessages {
     }
 
     this.#bySendId.delete(sendId)
-    this.#bytes -= message.bytes
+    this.#bytes -= message.bytes.length
     this.#acknowledgedAtMs = nowMs
 
     for (const progress of message.senders) {
       progress.inFlightCount--
       progress.acknowledgedAtMs = nowMs
+    }
+  }
+
+  eraseData(streamIds: ReadonlySet<number>): void {
+    for (const { bytes } of this.#bySendId.values()) {
+      eraseData(bytes, streamIds)
     }
   }
 

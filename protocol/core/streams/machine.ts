@@ -39,7 +39,7 @@ import { InFlightMessages } from './in-flight-messages.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
 import { ANY_INSTANCE, PeerInstance } from './peer-instance.ts'
-import type { Stream } from './stream.ts'
+import { type Stream, UNSPECIFIED_CODE } from './stream.ts'
 import { StreamTable } from './stream-table.ts'
 
 export type { StreamFailure, StreamsEffect, StreamsInput } from './host-interface.ts'
@@ -141,6 +141,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'abandoned':
         return this.#abandonAll()
+
+      case 'withdraw':
+        return this.#withdraw(input.streams)
 
       case 'wake':
         this.#holdRemainderUntilMs = undefined
@@ -282,9 +285,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#forgetIfFinished(stream)
 
       case 'reset':
-        stream.closeReceiving()
-        this.#fail(stream.id, 'receiving', { why: 'reset', code: frame.code })
-        return this.#forgetIfFinished(stream)
+        return this.#receiveReset(stream, frame.code)
+
+      case 'erased':
+        return this.#receiveReset(stream, UNSPECIFIED_CODE)
 
       case 'stop':
         stream.closeSending()
@@ -322,6 +326,12 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
+  #receiveReset(stream: Stream, code: number): void {
+    stream.closeReceiving()
+    this.#fail(stream.id, 'receiving', { why: 'reset', code })
+    this.#forgetIfFinished(stream)
+  }
+
   #receiveData(stream: Stream, view: Uint8Array): void {
     if (view.length > stream.peerCreditBytes) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
@@ -340,6 +350,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   // ---- ending many streams ----------------------------------------------------------------------
+
+  #withdraw(streamIds: ReadonlySet<number>): void {
+    this.#inFlight.eraseData(streamIds)
+
+    for (const stream of this.#streams.values()) {
+      if (streamIds.has(stream.id)) {
+        stream.abort()
+        this.#builder.queue(stream)
+        this.#forgetIfFinished(stream)
+      }
+    }
+  }
 
   /** The peer has abandoned its streams, so we fail every stream that it knew at the time. */
   #receiveAbandon(frame: Extract<StreamFrame, { kind: 'abandon' }>): void {
@@ -437,7 +459,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#holdRemainderUntilMs = nowMs + COALESCE_MS
     }
 
-    const sendId = this.#inFlight.add(message.length, senders)
+    const sendId = this.#inFlight.add(message, senders)
     this.#emit({ kind: 'send', sendId, message })
 
     for (const stream of drained) {
@@ -467,6 +489,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 function isForEndedHalf({ kind }: StreamFrame, stream: Stream): boolean {
   switch (kind) {
     case 'data':
+    case 'erased':
     case 'end':
     case 'reset':
       return stream.receiving === 'done'

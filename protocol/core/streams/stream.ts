@@ -39,7 +39,7 @@ const WRITE_OVERHEAD_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
 /** The code of a `reset` or `stop` frame that the application did not ask for. */
-const UNSPECIFIED_CODE = 0
+export const UNSPECIFIED_CODE = 0
 
 type SendingState = 'open' | 'ending' | 'unconfirmed' | 'done'
 
@@ -262,8 +262,8 @@ export class Stream {
   }
 
   /**
-   * Aborts both halves, because the peer has sent more than its credit. Unlike `reset`, it notifies
-   * the peer even if our `end` has already been sent.
+   * Aborts both halves, because the peer has exceeded its credit or lost its access. Unlike
+   * `reset`, it notifies the peer even if our `end` has already been sent.
    */
   abort(): void {
     if (this.#sending !== 'done') {

@@ -102,8 +102,19 @@ describe('a forged acknowledgement', () => {
 })
 
 describe('forged data', () => {
+  it('cannot continue a message after an empty fragment, which marks it as withdrawn', () => {
+    const lane = newLane()
+    const middle = { ...DATA, first: false, last: false }
+
+    lane.receive({ ...middle, seq: 0, first: true })
+    lane.receive({ ...middle, seq: 1, fragment: new Uint8Array() })
+
+    expect(lane.receive({ ...middle, seq: 2, last: true }).messages).toEqual([])
+    expect(lane.receive({ ...DATA, seq: 3 }).messages.length).toBe(1)
+  })
+
   it('cannot grow a message past the size limit with endless fragments, and the drop is counted once', () => {
-    for (const size of [FRAGMENT_BYTES_MAX, 1, 0]) {
+    for (const size of [FRAGMENT_BYTES_MAX, 1]) {
       const lane = newLane()
       let dropped = 0
 

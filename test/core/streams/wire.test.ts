@@ -48,6 +48,7 @@ const label = fc
 const FRAMES: { readonly [Kind in StreamFrame['kind']]: fc.Arbitrary<StreamFrame> } = {
   open: fc.record({ kind: fc.constant('open' as const), stream: u32, label }),
   data: fc.record({ kind: fc.constant('data' as const), stream: u32, bytes }),
+  erased: fc.record({ kind: fc.constant('erased' as const), stream: u32, bytes }),
   end: fc.record({ kind: fc.constant('end' as const), stream: u32 }),
   accept: fc.record({ kind: fc.constant('accept' as const), stream: u32 }),
   confirm: fc.record({ kind: fc.constant('confirm' as const), stream: u32 }),
@@ -128,6 +129,7 @@ describe('stream frame numbers', () => {
       abandon: 0x57,
       accept: 0x58,
       confirm: 0x59,
+      erased: 0x5a,
     })
 
     expect(STREAM_REFUSAL).toEqual({

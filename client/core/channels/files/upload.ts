@@ -267,8 +267,9 @@ export class Upload {
   }
 }
 
+/** A receiver that has lost its access is unreachable too, but is not worth waiting for. */
 function isOutage(error: unknown): boolean {
-  return codeOf(error) === 'peer-unreachable'
+  return codeOf(error) === 'peer-unreachable' && (error as WaypostError).cause !== 'revoked'
 }
 
 function isRefusedAsStranger(error: unknown): boolean {

@@ -11,6 +11,7 @@
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
+import { toBase64url } from '../../base/encoding.ts'
 import type { LeftReason } from '../../wire/frame-registry.ts'
 import type { Frame, FrameOf, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
 import { type Departure, type KnownMember, Roster, type RosterChange } from './roster.ts'
@@ -28,7 +29,7 @@ export type LogEntry = { readonly position: number } & (
    */
   | { readonly kind: 'ownJoin' }
   /** Someone who is not in the room, but may hold its key, has lost access. */
-  | { readonly kind: 'revocation' }
+  | { readonly kind: 'revocation'; readonly connectionId: string }
 )
 
 /** How the log on a new socket relates to what we have read before. */
@@ -209,8 +210,11 @@ export class LogReader {
         return [toLogEvent({ kind: 'appended', position, token: frame.token })]
 
       // Someone outside the room has lost access. If we still expect it back, it departs now.
-      case 'revoked':
-        return [toLogEvent({ kind: 'revocation', position }), ...this.roster.revokeMissing(frame)]
+      case 'revoked': {
+        const connectionId = toBase64url(frame.session)
+        const event = toLogEvent({ kind: 'revocation', position, connectionId })
+        return [event, ...this.roster.revokeMissing(frame)]
+      }
 
       // Another member has appended a frame.
       case 'logged': {
