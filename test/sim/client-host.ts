@@ -26,7 +26,11 @@ import type { ScheduledEvent, World } from './simulator.ts'
 
 export interface ClientListener {
   delivered(to: Client, from: string, lane: Lane, data: Uint8Array): void
-  settled(by: Client, sendId: number, outcome: 'acknowledged' | 'timeout' | 'abandoned' | 'withdrawn'): void
+  settled(
+    by: Client,
+    sendId: number,
+    outcome: 'acknowledged' | 'timeout' | 'abandoned' | 'withdrawn',
+  ): void
   broadcast(to: Client, from: string, payload: Uint8Array): void
   departed(by: Client, id: string): void
   failed(error: unknown): void

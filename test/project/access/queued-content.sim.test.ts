@@ -16,7 +16,8 @@ const LARGE_SECRETS = Array<string>(4).fill(SECRET.repeat(40_000))
 
 const PATIENT = { timeoutMs: 10 * MINUTE }
 
-type Channels = Waypost | Awaited<ReturnType<Waypost['join']>>
+type Room = Awaited<ReturnType<Waypost['join']>>
+type Channels = Waypost | Room
 
 const encode = (text: string) => new TextEncoder().encode(text)
 const decode = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
@@ -31,7 +32,7 @@ const errorOf = (call: Promise<unknown>) =>
 let team: Team
 let ada: Tab
 let eve: Tab
-let vault: Channels & { readonly peers: readonly unknown[] }
+let vault: Room
 let evesVault: Channels
 /** The rooms that Eve's next token allows. */
 let evesRooms: string[]
@@ -58,7 +59,7 @@ beforeEach(async () => {
 
   isStalled = false
   transmitted = ''
-  const link = team.sdk.getClient(ada.waypost).links.findByPeer(eve.waypost.id) as PeerLink
+  const link = team.sdk.getClient(ada.waypost).links.all.get(eve.waypost.connectionId) as PeerLink
   const secure = link.ensureSecure()
   const transmit = secure.transmit.bind(secure)
   secure.transmit = (path, channel, frame) => {
