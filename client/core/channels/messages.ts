@@ -16,9 +16,9 @@ import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-regist
 import type { Contact, SendOptions, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Handling } from '../link/handling.ts'
+import { NO_ROOM } from '../link/send-options.ts'
 
-/** Stands in for the name of a room in the messages of the client's own channels. */
-export const NO_ROOM = ''
+export { NO_ROOM }
 
 /** How a message reached us. */
 interface TransportInfo {

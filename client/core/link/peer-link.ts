@@ -34,7 +34,6 @@ import { nowMs } from '../base/clock.ts'
 import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
-import { NO_ROOM } from '../channels/messages.ts'
 import type { ConnectableLink } from '../webrtc/direct-connections.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
 import { DirectConnector, type DirectConnectorOptions } from './direct-connector.ts'
@@ -50,7 +49,7 @@ import {
   type RoomRelay,
 } from './relay.ts'
 import { SecureLink, type SecureLinkListener, type SecureLinkOptions } from './secure-link.ts'
-import type { LinkSendOptions, PeerLinkSettings } from './send-options.ts'
+import { type LinkSendOptions, NO_ROOM, type PeerLinkSettings } from './send-options.ts'
 
 /**
  * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter

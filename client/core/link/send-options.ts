@@ -7,6 +7,9 @@ import type { Gate } from '../../../protocol/core/link/sender.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 
+/** Stands in for the name of a room in the messages of the client's own channels. */
+export const NO_ROOM = ''
+
 export interface LinkSendOptions {
   readonly priority?: Priority
   /**
