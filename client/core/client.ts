@@ -77,11 +77,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly drops = new DropCounts()
   /** The features that receive streams, by the streams' label. */
   readonly streamHandlers = new Map<string, StreamHandler>()
-  /**
-   * Numbers our presence updates and unreliable frames. It belongs to the client, so that the
-   * numbers keep rising if we leave a room and join it again.
-   */
-  updateCounter = 0
 
   // The code for the next four parts loads on demand, so they start as undefined.
   /** Set when either side opens the first stream. */
@@ -98,6 +93,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #startVerifying: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
   #isClosed = false
+  #lastUpdateNumber = 0
 
   constructor(parts: ClientParts, setup: FeatureSetup) {
     this.parts = parts
@@ -128,6 +124,11 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     this.api = this.#createApi()
     clients.set(this.api, this)
+  }
+
+  /** Numbers our presence updates and unreliable frames, across all rooms and visits. */
+  nextUpdateNumber(): number {
+    return ++this.#lastUpdateNumber
   }
 
   #createApi(): Waypost {

@@ -12,3 +12,11 @@ export interface ClientServices {
   /** Counts a discarded message for `status()`. */
   dropped(reason: DropReason): void
 }
+
+/**
+ * Numbers the client's presence updates and unreliable frames. It is not reset when we join a room
+ * again, because members may still remember a number from our earlier visit.
+ */
+export interface UpdateCounter {
+  nextUpdateNumber(): number
+}

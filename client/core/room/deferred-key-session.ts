@@ -24,7 +24,13 @@ import { toEndpointId } from './endpoint-id.ts'
 import { getMemberHash, KeySession } from './key-session.ts'
 import type { KeyMember, KeySessionRoom, SealOptions } from './key-session-types.ts'
 
-type Join = Pick<KeyMember, 'address' | 'joinPosition'>
+/** What the edge has assigned to a member when it joined. */
+interface Join {
+  /** The number by which the room's frames refer to the member. */
+  readonly address: number
+  /** The position of its join in the log. */
+  readonly joinPosition: number
+}
 
 export class DeferredKeySession {
   readonly #client: ClientServices
@@ -82,7 +88,7 @@ export class DeferredKeySession {
     const atMs = nowMs()
     const location = this.#locate(this.#client.parts.identity, ownJoin)
 
-    this.#run((session) => {
+    this.#runOrQueue((session) => {
       session?.dispatch({
         kind: 'entered',
         self: { ...location, hash: session.selfHash, isReachable: true },
@@ -111,7 +117,7 @@ export class DeferredKeySession {
     }
 
     return new Promise((resolve) =>
-      this.#run((session) => resolve(session?.seal(content, options))),
+      this.#runOrQueue((session) => resolve(session?.seal(content, options))),
     )
   }
 
@@ -121,7 +127,7 @@ export class DeferredKeySession {
    * key.
    */
   reportLoss(priorityIndex: number, counter: number): void {
-    this.#run((session) => session?.reportLoss(priorityIndex, counter))
+    this.#runOrQueue((session) => session?.reportLoss(priorityIndex, counter))
   }
 
   /**
@@ -129,18 +135,18 @@ export class DeferredKeySession {
    * sender are returned in the order of the calls. Pass `logIndex` for an entry of the log.
    */
   open(sender: KeyMember, frame: Uint8Array, logIndex?: number): Promise<OpenResult> {
-    const at = logIndex === undefined ? undefined : this.#toLogPosition(logIndex)
+    const position = logIndex === undefined ? undefined : this.#toLogPosition(logIndex)
 
     return new Promise((resolve) => {
-      this.#run((session) => {
-        resolve(session?.open(sender, frame, at) ?? { outcome: 'dropped', reason: 'closed' })
+      this.#runOrQueue((session) => {
+        resolve(session?.open(sender, frame, position) ?? { outcome: 'dropped', reason: 'closed' })
       })
     })
   }
 
   /** Receives a key request or an answer from a link. */
   receive(from: Endpoint, message: Uint8Array): void {
-    this.#run((session) => session?.receive(from, message))
+    this.#runOrQueue((session) => session?.receive(from, message))
   }
 
   /** Erases all keys. */
@@ -168,11 +174,11 @@ export class DeferredKeySession {
   }
 
   #dispatch(input: RoomKeyInput): void {
-    this.#run((session) => session?.dispatch(input))
+    this.#runOrQueue((session) => session?.dispatch(input))
   }
 
   /** Runs the call now, or queues it behind the others that wait for the session. */
-  #run(call: (session: KeySession | undefined) => void): void {
+  #runOrQueue(call: (session: KeySession | undefined) => void): void {
     const isReady = this.#session !== undefined && this.#queued.length === 0
     if (this.#isClosed || isReady) {
       call(this.#session)

@@ -15,7 +15,8 @@ import type { ClientServices } from './client-services.ts'
 /** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
 
-export interface FormerRoom {
+/** What a later join of a room continues from. */
+export interface RejoinState {
   /**
    * A room stores this when it closes, and overwrites it when its socket has closed too, because
    * acknowledgements can arrive in between.
@@ -31,7 +32,7 @@ export class FormerRooms {
   /** The highest number that we have sent in any room that has been evicted from `#rooms`. */
   #highestEvictedNumber = 0
   /** By room name. */
-  readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, (evicted) => {
+  readonly #rooms = new BoundedMap<string, RejoinState>(FORMER_ROOMS_MAX, (evicted) => {
     this.#highestEvictedNumber = Math.max(this.#highestEvictedNumber, highestSentNumber(evicted))
   })
 
@@ -39,7 +40,7 @@ export class FormerRooms {
    * Removes and returns a room's state. If we have none, the room may still be one that we have
    * visited and since evicted. Its numbers therefore begin above all that evicted rooms have used.
    */
-  takeOrCreate(roomName: string, ownConnectionId: string): FormerRoom {
+  takeOrCreate(roomName: string, ownConnectionId: string): RejoinState {
     const former = this.#rooms.get(roomName)
     this.#rooms.delete(roomName)
 
@@ -50,12 +51,12 @@ export class FormerRooms {
     }
   }
 
-  store(roomName: string, former: FormerRoom): void {
+  store(roomName: string, former: RejoinState): void {
     this.#rooms.set(roomName, former)
   }
 }
 
 /** Each message priority is numbered separately, in a sequence of its own. */
-function highestSentNumber({ handover }: FormerRoom): number {
+function highestSentNumber({ handover }: RejoinState): number {
   return Math.max(...handover.sequences.map(({ lastNumber }) => lastNumber))
 }

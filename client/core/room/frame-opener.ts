@@ -83,12 +83,12 @@ export class FrameOpener {
     this.#dispatch = dispatch
   }
 
-  /** `at` is the frame's position in the room's log, if it came from there. */
+  /** `position` is undefined unless the frame came from the room's log. */
   async open(
     member: KeyMember,
     memberHash: string,
     bytes: Uint8Array,
-    at: LogPosition | undefined,
+    position: LogPosition | undefined,
   ): Promise<OpenResult> {
     // The bytes may be a view of a much larger message, which must not be kept alive.
     const frame = readFrame(bytes.slice())
@@ -106,9 +106,9 @@ export class FrameOpener {
         return this.#openUnreliable(sender, frame)
       case 'epoch':
         // An epoch record is valid only as an entry of the log.
-        return at === undefined
+        return position === undefined
           ? dropped('unexpected')
-          : this.#openWithinLimit(sender, bytes.length, () => this.#openRecord(sender, frame, at))
+          : this.#openWithinLimit(sender, bytes.length, () => this.#openRecord(sender, frame, position))
     }
   }
 
@@ -218,7 +218,7 @@ export class FrameOpener {
     return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
   }
 
-  #openRecord(sender: Sender, frame: SignedFrame, at: LogPosition): Promise<OpenResult> {
+  #openRecord(sender: Sender, frame: SignedFrame, position: LogPosition): Promise<OpenResult> {
     const verifying = this.#verify(sender, frame)
 
     return this.#epochRecordQueue.run(async () => {
@@ -231,7 +231,7 @@ export class FrameOpener {
         kind: 'record',
         sender: sender.memberHash,
         record: readEpochRecord(frame),
-        position: at,
+        position,
       })
       return { outcome: 'epoch-record' }
     })

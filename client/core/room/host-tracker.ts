@@ -5,15 +5,11 @@
 // A member that loses its socket *resigns*: it withdraws as a candidate, whether or not it is the
 // host at the moment.
 
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import type { Fields, RoomHost } from '../api.ts'
-import type { Endpoint } from '../base/endpoint.ts'
-import { isServerUser } from '../base/endpoint.ts'
+import { type Endpoint, isServerUser } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
-
-/** The `connectedAtMs` of a member that has no socket. */
-const NOT_CONNECTED = 0
 
 interface HostCallbacks {
   onHost(host: RoomHost<Fields>): void

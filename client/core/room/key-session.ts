@@ -94,8 +94,6 @@ export class KeySession {
     this.#opener = new FrameOpener(suite, this.#cipher, (input) => this.dispatch(input))
   }
 
-  // ---- the room's log ---------------------------------------------------------------------------
-
   /** Feeds the machine. The room reports who joins and leaves in this way. */
   dispatch(input: RoomKeyInput): void {
     this.#runner.dispatch(input)
@@ -103,9 +101,9 @@ export class KeySession {
 
   // ---- frames -----------------------------------------------------------------------------------
 
-  /** Fetches the frame's key if necessary. `at` is set if the frame is an entry of the log. */
-  open(sender: KeyMember, frame: Uint8Array, at: LogPosition | undefined): Promise<OpenResult> {
-    return this.#opener.open(sender, getMemberHash(sender), frame, at)
+  /** Fetches the frame's key if necessary. Only an entry of the log has a `position`. */
+  open(sender: KeyMember, frame: Uint8Array, position: LogPosition | undefined): Promise<OpenResult> {
+    return this.#opener.open(sender, getMemberHash(sender), frame, position)
   }
 
   /**
@@ -291,7 +289,7 @@ export class KeySession {
    */
   async #measureCryptoDelay(): Promise<void> {
     const startedAtMs = nowMs()
-    await this.#client.parts.suite.hash.sha256(new Uint8Array())
+    await this.#client.parts.suite.hash.sha256(NO_BYTES)
     this.dispatch({ kind: 'measured', operationMs: nowMs() - startedAtMs })
   }
 

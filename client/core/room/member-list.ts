@@ -5,7 +5,7 @@
 // *current* from its arrival until its departure, and *listed* from its `join` event until its
 // `leave` event. Its entry outlasts both, until its last messages have been delivered.
 
-import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
+import { type KnownMember, lacks, type MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
 import { isServerUser, toContact } from '../base/endpoint.ts'
@@ -17,21 +17,25 @@ export interface MemberEntry {
   /** Each change creates a new snapshot, so that React detects it. */
   snapshot: RoomPeer<Fields>
   /** The member's user and rights when the snapshot was made. */
-  access?: KnownMember['access']
+  access?: MemberAccess | undefined
   isListed?: boolean
   /** When we last delivered a message from the member. */
   receivedAtMs?: number
 }
 
+/** The connection ids of the members that have arrived and not departed. */
+interface CurrentIds {
+  has(connectionId: string): boolean
+}
+
 export class MemberList {
   readonly #links: Links
-  readonly #currentIds: Pick<ReadonlySet<string>, 'has'>
+  readonly #currentIds: CurrentIds
   /** By connection id. The listed ones are in the order of their `join` events. */
   readonly #entries = new Map<string, MemberEntry>()
   #cachedPeers: readonly RoomPeer<Fields>[] | undefined
 
-  /** `currentIds` has the connection ids of the members that have arrived and not departed. */
-  constructor(links: Links, currentIds: Pick<ReadonlySet<string>, 'has'>) {
+  constructor(links: Links, currentIds: CurrentIds) {
     this.#links = links
     this.#currentIds = currentIds
   }

@@ -57,7 +57,7 @@ interface TrackedRoom {
 
 export class MemberTracker {
   /** The members that may hold the room's key. */
-  readonly keyHolders = new WeakSet<KnownMember>()
+  readonly #keyHolders = new WeakSet<KnownMember>()
   readonly #room: TrackedRoom
   readonly #client: TrackingClient
   #isExcludedByFeature: ((endpoint: Endpoint) => boolean) | undefined
@@ -75,6 +75,10 @@ export class MemberTracker {
     }
 
     return this.#client.links.blocked.has(endpoint.id) ? 'blocked' : 'visible'
+  }
+
+  isKeyHolder(member: KnownMember): boolean {
+    return this.#keyHolders.has(member)
   }
 
   /** Lets a feature keep certain members out of the room. */
@@ -140,8 +144,8 @@ export class MemberTracker {
   }
 
   #addKeyHolder(member: KnownMember): void {
-    if (!isGuest(member) && !this.keyHolders.has(member)) {
-      this.keyHolders.add(member)
+    if (!isGuest(member) && !this.isKeyHolder(member)) {
+      this.#keyHolders.add(member)
       this.#room.keys.onMemberChanged(member)
     }
   }
@@ -175,7 +179,7 @@ export class MemberTracker {
 
     // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,
     // because it may still have the key from an earlier join as a full member.
-    const wasKeyHolder = this.keyHolders.delete(member)
+    const wasKeyHolder = this.#keyHolders.delete(member)
     if (wasKeyHolder || isGuest(member)) {
       keys.onMemberLeft(member, departure)
     }
@@ -206,7 +210,7 @@ export class MemberTracker {
 
   /** The member has lost or regained its socket. */
   onSocketChanged(member: KnownMember): void {
-    if (this.keyHolders.has(member)) {
+    if (this.isKeyHolder(member)) {
       this.#room.hostTracker.onMemberChanged(member)
       this.#room.keys.onMemberChanged(member)
     }

@@ -1,45 +1,62 @@
 // This client as a member of one room: its ids, its user and its presence.
+//
+// A member must see our current presence before our next message, but presence updates travel
+// separately and may be slower. So our messages carry the presence too, until one of them has been
+// sent successfully. Later messages of the same priority cannot overtake that one.
 
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import { withPresence } from '../../../protocol/core/channels/messages.ts'
+import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type { Fields, HandleState, Room } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
-import type { RoomConnection } from './room-connection.ts'
-import type { FramesClient } from './sealed-frames.ts'
+import type { Identity } from '../identity/identity.ts'
+import type { UpdateCounter } from './client-services.ts'
 
+/** What the application sees as `room.self`. */
 type Snapshot = Room<Fields>['self']
 
-interface OwnMemberView {
-  readonly state: HandleState
-  /** Its list of members also has our own user and rights. */
-  readonly connection: RoomConnection
+interface PreparedMessage {
+  /** The message, with our presence if a recipient may lack it. */
+  readonly bytes: Uint8Array
+  /** Call this when the message has been sent successfully. */
+  confirm(): void
 }
 
 export class OwnMember {
   presence: Fields = {}
   /** Increases with each change, so that members can ignore an outdated presence. */
   presenceVersion = 0
-  /** The members that have confirmed a message which carried our current presence. */
-  knowOurPresence = new WeakSet<KnownMember>()
-  readonly #view: OwnMemberView
-  readonly #client: FramesClient
+  readonly #identity: Identity
+  /** The edge's list of members, which also has our own user and rights. */
+  readonly #roster: Roster
+  readonly #room: { readonly state: HandleState }
+  /** Belongs to the client, so that our versions keep rising if we leave and join again. */
+  readonly #counter: UpdateCounter
+  #membersWithOurPresence = new WeakSet<KnownMember>()
   #snapshot: Snapshot | undefined
 
-  constructor(view: OwnMemberView, client: FramesClient) {
-    this.#view = view
-    this.#client = client
+  constructor(
+    identity: Identity,
+    roster: Roster,
+    room: { readonly state: HandleState },
+    counter: UpdateCounter,
+  ) {
+    this.#identity = identity
+    this.#roster = roster
+    this.#room = room
+    this.#counter = counter
   }
 
   get endpoint(): Endpoint {
-    const { id, connectionId } = this.#client.parts.identity
-    const { roster } = this.#view.connection.machine
-    return { id, connectionId, access: roster.access.get(connectionId) }
+    const { id, connectionId } = this.#identity
+    return { id, connectionId, access: this.#roster.access.get(connectionId) }
   }
 
   /** The value of `room.self`. It is a new object only after a change, so that React detects it. */
   get snapshot(): Snapshot {
     const { presence } = this
-    const { state } = this.#view
+    const { state } = this.#room
     const { id, connectionId, access } = this.endpoint
     const { userId, claims } = access ?? {}
 
@@ -60,12 +77,38 @@ export class OwnMember {
   /** Merges the changes into our presence. This sends nothing. */
   changePresence(changes: Fields): void {
     this.presence = mergePresence(this.presence, changes)
-    this.presenceVersion = ++this.#client.updateCounter
+    this.presenceVersion = this.#counter.nextUpdateNumber()
     this.markPresenceUnsent()
   }
 
   /** Makes our next message to each member carry our presence. */
   markPresenceUnsent(): void {
-    this.knowOurPresence = new WeakSet()
+    this.#membersWithOurPresence = new WeakSet()
+  }
+
+  /** Adds our presence to a reliable message, unless all recipients are known to have it. */
+  attachPresence(
+    message: Uint8Array,
+    recipients: readonly KnownMember[],
+    priority: Priority,
+  ): PreparedMessage {
+    // `confirm` must add to the set as it is now. If our presence changes while the message is on
+    // its way, the set is replaced, and the recipients rightly do not count as having the new one.
+    const informed = this.#membersWithOurPresence
+
+    // We keep track only for messages of normal priority, and only while we are connected.
+    const isTracked = this.#room.state === 'connected' && priority === 'normal'
+    const isRedundant = isTracked && recipients.every((member) => informed.has(member))
+
+    return {
+      bytes: isRedundant ? message : withPresence(this.presenceVersion, this.presence, message),
+      confirm() {
+        if (isTracked) {
+          for (const member of recipients) {
+            informed.add(member)
+          }
+        }
+      },
+    }
   }
 }

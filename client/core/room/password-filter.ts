@@ -54,7 +54,7 @@ interface ProtectedRoom {
  * What a member's credentials have shown. Only a `visible` member is passed on to the listener. An
  * `unlinkable` one has our password too, but its connection id belongs to another peer's link.
  */
-type Standing = 'visible' | 'unlinkable' | 'stranger'
+type ProofResult = 'visible' | 'unlinkable' | 'stranger'
 
 /** Derives the password's key, and prepares a connection that has not been started yet. */
 export async function protectRoom(
@@ -83,7 +83,7 @@ export async function protectRoom(
 export class PasswordFilter implements EventFilter {
   /** Our membership, with the password proof added to its credentials. */
   readonly membership: Membership
-  readonly #standings = new WeakMap<KnownMember, Standing>()
+  readonly #proofResults = new WeakMap<KnownMember, ProofResult>()
   readonly #room: ProtectedRoom
   readonly #owner: FilterOwner
   readonly #key: Uint8Array
@@ -109,7 +109,7 @@ export class PasswordFilter implements EventFilter {
   }
 
   isVisible(member: KnownMember): boolean {
-    return this.#standings.get(member) === 'visible'
+    return this.#proofResults.get(member) === 'visible'
   }
 
   /**
@@ -198,7 +198,7 @@ export class PasswordFilter implements EventFilter {
 
   #onArrived(event: RoomEventOf<'arrived'>): void {
     const { member } = event
-    this.#standings.set(member, this.#classify(member))
+    this.#proofResults.set(member, this.#checkPasswordProof(member))
 
     // The listener may ask for the member's link at once, so the password machine must know the
     // member before we pass the event on.
@@ -238,7 +238,7 @@ export class PasswordFilter implements EventFilter {
   #onDeparted(event: RoomEventOf<'departed'>): void {
     const { member } = event
     const wasVisible = this.isVisible(member)
-    this.#standings.delete(member)
+    this.#proofResults.delete(member)
 
     if (wasVisible) {
       this.#discardQueueIfPaused(member)
@@ -291,7 +291,7 @@ export class PasswordFilter implements EventFilter {
 
   // ---- proofs, and the password machine ---------------------------------------------------------
 
-  #classify(member: KnownMember): Standing {
+  #checkPasswordProof(member: KnownMember): ProofResult {
     if (!hasPasswordProof(member.credentials)) {
       return 'stranger'
     }
@@ -324,7 +324,7 @@ export class PasswordFilter implements EventFilter {
   #reportMember(member: KnownMember): void {
     // An unlinkable member fits neither case. We cannot exchange link proofs with it, but it must
     // not count as having a different password.
-    if (this.#standings.get(member) === 'unlinkable') {
+    if (this.#proofResults.get(member) === 'unlinkable') {
       return
     }
 

@@ -1,11 +1,11 @@
-// Sends the messages of a room's channels. It chooses how a message travels: to our own listeners,
-// unreliably, or in order through message-delivery.ts.
+// Everything that a room's channels need from their room, which is their `ChannelOwner`. Above all,
+// it chooses how a message travels: to our own listeners, unreliably, or in order through
+// message-delivery.ts. It also finds recipients, checks our right to send, and opens streams.
 //
 // A member is an *endpoint*, such as one browser tab, so a peer or a user can have several.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, RoomPeer, To, Via } from '../api.ts'
@@ -23,7 +23,6 @@ import type { ClientServices } from './client-services.ts'
 import { namesTab, requireRecipients } from './find-recipients.ts'
 import type { MemberList } from './member-list.ts'
 import type { MessageDelivery } from './message-delivery.ts'
-import type { MessageGate } from './message-gate.ts'
 import type { OwnMember } from './own-member.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { sendDatagram, setSendDeadline, type TimedOptions } from './sending.ts'
@@ -39,18 +38,19 @@ export interface SenderServices extends ClientServices {
 export interface SendingView {
   readonly name: string
   readonly state: HandleState
+  /** Creates the error with which calls fail once the room has closed. */
   readonly shared: { closedError(): Error }
   readonly connection: RoomConnection
   readonly self: OwnMember
   readonly members: MemberList
   readonly channels: Channels<RoomPeer<Fields>>
   readonly delivery: MessageDelivery
-  readonly gate: Pick<MessageGate, 'reportMissed'>
+  /** Emits the application's `missed` event. */
+  readonly gate: { reportMissed(connectionId: string): void }
   /** Sends to everyone without acknowledgements, as often as the room's rate limit allows. */
   broadcast(bytes: Uint8Array): void
 }
 
-/** The `ChannelOwner` of a room: its channels call this class to reach the members. */
 export class RoomSender implements ChannelOwner {
   /** The name of the room. */
   readonly room: string
@@ -89,38 +89,23 @@ export class RoomSender implements ChannelOwner {
     return firstSuccess(sends)
   }
 
-  /**
-   * Sends to one member or to everyone.
-   *
-   * A member must see our current presence before our message, but presence updates travel
-   * separately and may be slower. So we attach our presence to each message until one of them has
-   * been sent successfully. Later messages of the same priority cannot overtake that one.
-   */
+  /** Sends to one member, or to everyone if there is no `recipient`. */
   async #sendReliable(
     message: Uint8Array,
     options: OwnerSendOptions & TimedOptions,
     recipient?: KnownMember,
   ): Promise<Via> {
-    const { delivery, members, self, state } = this.#view
-    const { presence, presenceVersion, knowOurPresence } = self
+    const { delivery, members, self } = this.#view
     const recipients = recipient === undefined ? members.current : [recipient]
+    const { bytes, confirm } = self.attachPresence(message, recipients, options.priority ?? 'normal')
 
-    // We omit our presence only from messages of normal priority, and only while we are connected.
-    const mayOmitPresence = state === 'connected' && (options.priority ?? 'normal') === 'normal'
-    const omitsPresence =
-      mayOmitPresence && recipients.every((member) => knowOurPresence.has(member))
-    const bytes = omitsPresence ? message : withPresence(presenceVersion, presence, message)
+    const sending =
+      recipient !== undefined && options.isUnordered
+        ? delivery.sendUnordered(bytes, options, recipient.connectionId)
+        : delivery.send(bytes, options, recipient?.connectionId)
 
-    const via = await (recipient !== undefined && options.isUnordered
-      ? delivery.sendUnordered(bytes, options, recipient.connectionId)
-      : delivery.send(bytes, options, recipient?.connectionId))
-
-    if (mayOmitPresence) {
-      for (const member of recipients) {
-        knowOurPresence.add(member)
-      }
-    }
-
+    const via = await sending
+    confirm()
     return via
   }
 
@@ -204,8 +189,10 @@ export class RoomSender implements ChannelOwner {
   /** Throws if the recipient has a new key that awaits approval, or we lack the right to send. */
   assertMaySend(to?: To): void {
     const { features, parts } = this.#client
+    const { roster } = this.#view.connection.machine
+
     features?.extensions.checkKey?.(to)
-    this.#view.connection.machine.roster.requireRight(parts.identity, 'send')
+    roster.requireRight(parts.identity, 'send')
   }
 
   /** Called when a channel has dropped a message, because too many were waiting for a listener. */
@@ -221,7 +208,7 @@ export class RoomSender implements ChannelOwner {
     return this.#client.openStream(endpoint)
   }
 
-  get tracer() {
+  get tracer(): Tracer | undefined {
     return this.#client.roomTracer
   }
 

@@ -21,8 +21,9 @@ import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
 import { Channels } from '../channels/channels.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
+import type { UpdateCounter } from './client-services.ts'
 import type { DeferredKeySession } from './deferred-key-session.ts'
-import { type FormerRoom, getFormerRooms } from './former-rooms.ts'
+import { type RejoinState, getFormerRooms } from './former-rooms.ts'
 import { HostTracker } from './host-tracker.ts'
 import { type MemberEntry, MemberList } from './member-list.ts'
 import { MemberTracker } from './member-tracker.ts'
@@ -33,10 +34,10 @@ import { OwnMember } from './own-member.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { type HandleClient, ROOM_EVENTS } from './room-handle.ts'
 import { RoomSender, type SenderServices } from './room-sender.ts'
-import { type FramesClient, SealedFrames } from './sealed-frames.ts'
+import { SealedFrames } from './sealed-frames.ts'
 import { sendDatagram } from './sending.ts'
 
-export interface ViewServices extends FramesClient, HandleClient, SenderServices {}
+export interface ViewServices extends HandleClient, SenderServices, UpdateCounter {}
 
 type Input = MembershipInput<IncomingItem>
 type Effect = MembershipEffect<IncomingItem>
@@ -82,21 +83,19 @@ export class RoomView implements ApplicationView {
    * it sends our presence, so several changes in a row result in one message.
    */
   readonly #scheduleEndOfTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  /**
-   * What a later join of this room continues from: our message numbers and unconfirmed messages
-   * (`handover`), and how far we have received (`inbox`). The client keeps it after we close.
-   */
-  readonly #rejoinState: FormerRoom
+  /** What a later join of this room continues from. The client keeps it after we close. */
+  readonly #rejoinState: RejoinState
 
   constructor(activeRoom: ActiveRoom, client: ViewServices, presence: Fields) {
     const { name, connection } = activeRoom
+    const { identity } = client.parts
     this.name = name
     this.activeRoom = activeRoom
     this.connection = connection
     this.#client = client
     this.shared = new SharedResource(`the room '${name}'`, ROOM_EVENTS, () => this.close())
 
-    this.self = new OwnMember(this, client)
+    this.self = new OwnMember(identity, connection.machine.roster, this, client)
     this.members = new MemberList(client.links, this.#machine)
     this.tracker = new MemberTracker(this, client)
     this.hostTracker = new HostTracker(connection, this.self, {
@@ -105,7 +104,7 @@ export class RoomView implements ApplicationView {
     })
 
     this.frames = new SealedFrames(activeRoom, client, {
-      isKeyHolder: (member) => this.tracker.keyHolders.has(member),
+      isKeyHolder: (member) => this.tracker.isKeyHolder(member),
       onOpened: (from, frame) => this.receiver.receiveFrame(from, frame),
       onUnreadable: (from, label, isForUs) => this.receiver.skipUnreadable(from, label, isForUs),
       onGap: () => this.receiver.onLogGap(),
@@ -114,10 +113,7 @@ export class RoomView implements ApplicationView {
     })
     this.keys = this.frames.keys
 
-    this.#rejoinState = getFormerRooms(client).takeOrCreate(
-      name,
-      client.parts.identity.connectionId,
-    )
+    this.#rejoinState = getFormerRooms(client).takeOrCreate(name, identity.connectionId)
     this.sender = new RoomSender(this, client)
     this.channels = new Channels(this.sender)
     this.delivery = new MessageDelivery(connection, this.frames, client, this.#rejoinState.handover)
@@ -350,11 +346,11 @@ export class RoomView implements ApplicationView {
       case 'join':
       case 'update':
         this.members.list(entry, effect.state, effect.presence as Fields)
-        return this.#announce(effect.kind, entry.snapshot)
+        return this.#emitMemberEvent(effect.kind, entry.snapshot)
 
       case 'leave':
         this.members.unlist(entry)
-        return this.#announce('leave', entry.snapshot)
+        return this.#emitMemberEvent('leave', entry.snapshot)
 
       case 'linkDrained':
         // The member has departed, and nothing more will arrive over its link.
@@ -372,7 +368,7 @@ export class RoomView implements ApplicationView {
   }
 
   /** The application's server can be a member too, but has an event of its own. */
-  #announce(change: 'join' | 'update' | 'leave', peer: RoomPeer<Fields>): void {
+  #emitMemberEvent(change: 'join' | 'update' | 'leave', peer: RoomPeer<Fields>): void {
     this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 

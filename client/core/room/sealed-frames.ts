@@ -18,21 +18,14 @@ import type {
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
 import type { ActiveRoom } from './active-room.ts'
-import type { ClientServices } from './client-services.ts'
+import type { ClientServices, UpdateCounter } from './client-services.ts'
 import { DeferredKeySession } from './deferred-key-session.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 /** Only reliable frames have a priority. The other kinds put this in its place. */
 const NO_PRIORITY = 0
 
-export interface FramesClient extends ClientServices {
-  /**
-   * The counter that numbers this client's presence updates and unreliable frames. It is not reset
-   * when we join a room again, because members may still remember a number from our earlier visit.
-   */
-  updateCounter: number
-}
-
+/** What this class asks of its room (room-view.ts), and reports to it. */
 export interface FramesRoom {
   /** True while the member is in the room, and shares its key with us. */
   isKeyHolder(member: KnownMember): boolean
@@ -65,7 +58,7 @@ interface OpeningFrames {
 export class SealedFrames {
   readonly keys: DeferredKeySession
   readonly #connection: RoomConnection
-  readonly #client: FramesClient
+  readonly #client: ClientServices & UpdateCounter
   readonly #room: FramesRoom
   /** The frames from the log that are being opened, by their sender's connection id. */
   readonly #opening = new Map<string, OpeningFrames>()
@@ -83,7 +76,7 @@ export class SealedFrames {
   /** Cancels the presence that is waiting to be sealed. */
   #sealingPresence: AbortController | undefined
 
-  constructor(activeRoom: ActiveRoom, client: FramesClient, room: FramesRoom) {
+  constructor(activeRoom: ActiveRoom, client: ClientServices & UpdateCounter, room: FramesRoom) {
     const { connection } = activeRoom
     this.#connection = connection
     this.#client = client
@@ -154,7 +147,7 @@ export class SealedFrames {
 
   async #openLogged(sender: KnownMember, frame: Uint8Array, position: number): Promise<void> {
     const result = await this.keys.open(sender, frame, position)
-    const unreadable = this.#tryDeliver('reliable', sender, result)
+    const unreadable = this.#deliverUnlessUnreadable('reliable', sender, result)
     if (unreadable !== undefined) {
       this.#room.onUnreadable(sender, unreadable, unreadable.outcome !== 'not-for-us')
     }
@@ -167,12 +160,12 @@ export class SealedFrames {
   }
 
   async openBroadcast(sender: KnownMember, frame: Uint8Array): Promise<void> {
-    this.#tryDeliver('unreliable', sender, await this.keys.open(sender, frame))
+    this.#deliverUnlessUnreadable('unreliable', sender, await this.keys.open(sender, frame))
   }
 
   async openPresence(sender: KnownMember): Promise<void> {
     const frame = sender.metadata
-    const unreadable = this.#tryDeliver('presence', sender, await this.keys.open(sender, frame))
+    const unreadable = this.#deliverUnlessUnreadable('presence', sender, await this.keys.open(sender, frame))
 
     // If the frame is unreadable, `keys.open` has already spent time trying to fetch its key. We
     // start another try, unless the member has replaced this presence or no longer shares our key.
@@ -187,7 +180,7 @@ export class SealedFrames {
    * returned instead, for the caller to deal with. `expectedKind` is the kind of frame that belongs
    * on the path by which this one came.
    */
-  #tryDeliver(
+  #deliverUnlessUnreadable(
     expectedKind: FrameKind,
     sender: KnownMember,
     result: OpenResult,
@@ -279,7 +272,7 @@ export class SealedFrames {
   }
 
   async sendUnreliable(plaintext: Uint8Array): Promise<void> {
-    const counter = ++this.#client.updateCounter
+    const counter = this.#client.nextUpdateNumber()
     const payload = await this.keys.seal({
       kind: 'unreliable',
       priorityIndex: NO_PRIORITY,

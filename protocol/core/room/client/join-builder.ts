@@ -61,7 +61,7 @@ export class JoinBuilder {
       peer,
       session: sessionSecret,
       // The caller may replace this with the first message of a handshake.
-      hello: new Uint8Array(),
+      hello: NO_BYTES,
       membership: {
         logId: wantsReplay ? log.id : NO_LOG,
         position: log.position,

@@ -14,7 +14,7 @@ import type { DropReason } from '../../base/drops.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import type { LeftReason } from '../../wire/frame-registry.ts'
 import type { Frame, FrameOf, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
-import { type Departure, type KnownMember, Roster, type RosterChange } from './roster.ts'
+import { type Departure, type KnownMember, NOT_CONNECTED, Roster, type RosterChange } from './roster.ts'
 
 export type LogEntry = { readonly position: number } & (
   | { readonly kind: 'join'; readonly member: KnownMember }
@@ -47,7 +47,11 @@ export type LogEvent =
   | { readonly kind: 'logEntry'; readonly entry: LogEntry }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
-export type OwnListing = Pick<RosterMember, 'address' | 'joinPosition' | 'connectedAtMs'>
+export interface OwnListing {
+  readonly address: number
+  readonly joinPosition: number
+  readonly connectedAtMs: number
+}
 
 /** The frames that update the log or the roster while we are in the room. */
 export type LiveFrame = EntryFrame | FrameOf<'reconnecting' | 'returned' | 'metadata' | 'access'>
@@ -70,11 +74,11 @@ export class LogReader {
   self: OwnListing | undefined
   readonly #session: Uint8Array
   /** True if a member that loses its socket departs at once, without a grace period. */
-  readonly #skipsGracePeriod: boolean
+  readonly #dropsLostMembers: boolean
 
-  constructor(session: Uint8Array, skipsGracePeriod: boolean) {
+  constructor(session: Uint8Array, dropsLostMembers: boolean) {
     this.#session = session
-    this.#skipsGracePeriod = skipsGracePeriod
+    this.#dropsLostMembers = dropsLostMembers
   }
 
   /** `frames` is everything that a new socket has received, including the `welcome` itself. */
@@ -258,7 +262,7 @@ export class LogReader {
   #applyStateChange(frame: Exclude<LiveFrame, EntryFrame>): LogEvent[] {
     switch (frame.kind) {
       case 'reconnecting':
-        return this.#skipsGracePeriod
+        return this.#dropsLostMembers
           ? this.roster.leave(frame.address, 'timeout')
           : this.roster.markReconnecting(frame.address)
       case 'returned':
@@ -274,10 +278,8 @@ export class LogReader {
     return equalBytes(session, this.#session)
   }
 
-  /** The roster lists a member that has lost its socket with a `connectedAtMs` of 0. */
   #countsAsDeparted({ connectedAtMs }: RosterMember): boolean {
-    const isReconnecting = connectedAtMs === 0
-    return this.#skipsGracePeriod && isReconnecting
+    return this.#dropsLostMembers && connectedAtMs === NOT_CONNECTED
   }
 }
 

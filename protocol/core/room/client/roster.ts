@@ -1,5 +1,5 @@
 // The members of a room, as the edge has reported them. The edge decides who leaves, so the list
-// does not change while our own socket is lost.
+// does not change while our own socket is lost. A *listing* is what the edge sends about a member.
 //
 // There is one exception. An edge that has restarted knows nobody, and cannot announce that a
 // former member has not returned. Such members are *missing*. We give them the usual time to
@@ -20,6 +20,9 @@ import { lacks, type MemberAccess, toMemberAccess } from './member-access.ts'
 
 export { lacks, type MemberAccess } from './member-access.ts'
 
+/** The `connectedAtMs` of a member that has no socket. */
+export const NOT_CONNECTED = 0
+
 export interface KnownMember {
   readonly id: PeerId
   /** Identifies the *endpoint*, one running client of the peer. */
@@ -34,7 +37,7 @@ export interface KnownMember {
   address: number
   /** The position of the member's join in the log. 0 while it is missing. */
   joinPosition: number
-  /** Since when the member has been connected, by the edge's clock. 0 while it is reconnecting. */
+  /** Since when the member has been connected, by the edge's clock, or `NOT_CONNECTED`. */
   connectedAtMs: number
   metadata: Uint8Array
   access?: MemberAccess | undefined
@@ -123,92 +126,92 @@ export class Roster {
 
   // ---- changes that the edge reports ------------------------------------------------------------
 
-  /** Adds or updates a member from an entry that the edge has sent. */
-  upsert(entry: RosterMember): RosterChange[] {
-    const connectionId = toBase64url(entry.session)
+  /** Adds or updates a member from a listing that the edge has sent. */
+  upsert(listing: RosterMember): RosterChange[] {
+    const connectionId = toBase64url(listing.session)
     const known = this.get(connectionId)
     if (known === undefined) {
-      return this.#add(connectionId, entry)
+      return this.#add(connectionId, listing)
     }
 
     // Two different peers can have the same session only if the edge is lying.
-    if (!equalBytes(known.peer, entry.peer)) {
+    if (!equalBytes(known.peer, listing.peer)) {
       return []
     }
 
-    if (equalBytes(known.credentials, entry.credentials)) {
-      return this.#update(known, entry)
+    if (equalBytes(known.credentials, listing.credentials)) {
+      return this.#update(known, listing)
     }
 
     // The same session has new credentials, so the endpoint has left and joined again. We keep
     // its rights, because the new ones have already arrived.
     this.#remove(known)
     const departure: RosterChange = { kind: 'departed', member: known, departure: 'left' }
-    return [departure, ...this.#add(connectionId, entry)]
+    return [departure, ...this.#add(connectionId, listing)]
   }
 
   /** Makes the list equal to the edge's, apart from the missing members. */
-  reconcile(entries: readonly RosterMember[]): RosterChange[] {
-    const listed = new Set(entries.map(({ session }) => toBase64url(session)))
+  reconcile(listings: readonly RosterMember[]): RosterChange[] {
+    const listed = new Set(listings.map(({ session }) => toBase64url(session)))
     const unlisted = [...this.#byAddress.values()].filter(
       (member) => !listed.has(member.connectionId),
     )
     const departures = unlisted.map((member) => this.#depart(member, 'timeout'))
 
-    return [...departures, ...entries.flatMap((entry) => this.#reconcileEntry(entry))]
+    return [...departures, ...listings.flatMap((listing) => this.#reconcileListing(listing))]
   }
 
   /**
-   * Applies one entry of the edge's list. If the replayed log has already brought the member up to
+   * Applies one listing of the edge's list. If the replayed log has already brought the member up to
    * date, only its metadata can differ, and we do not report it as having returned.
    */
-  #reconcileEntry(entry: RosterMember): RosterChange[] {
-    const known = this.at(entry.address)
+  #reconcileListing(listing: RosterMember): RosterChange[] {
+    const known = this.at(listing.address)
     const isUpToDate =
       known?.attendance === 'present' &&
-      known.connectedAtMs === entry.connectedAtMs &&
-      known.joinPosition === entry.joinPosition
+      known.connectedAtMs === listing.connectedAtMs &&
+      known.joinPosition === listing.joinPosition
 
-    return isUpToDate ? this.setMetadata(entry.address, entry.metadata) : this.upsert(entry)
+    return isUpToDate ? this.setMetadata(listing.address, listing.metadata) : this.upsert(listing)
   }
 
-  #add(connectionId: string, entry: RosterMember): RosterChange[] {
-    // Copy the fields, because the entry is a view of the whole message.
+  #add(connectionId: string, listing: RosterMember): RosterChange[] {
+    // Copy the fields, because the listing is a view of the whole message.
     const member: KnownMember = {
-      id: peerIdText(entry.peer),
+      id: peerIdText(listing.peer),
       connectionId,
-      peer: entry.peer.slice(),
-      session: entry.session.slice(),
-      credentials: entry.credentials.slice(),
-      address: entry.address,
+      peer: listing.peer.slice(),
+      session: listing.session.slice(),
+      credentials: listing.credentials.slice(),
+      address: listing.address,
       joinPosition: 0,
-      connectedAtMs: 0,
-      metadata: entry.metadata.slice(),
+      connectedAtMs: NOT_CONNECTED,
+      metadata: listing.metadata.slice(),
       access: this.access.get(connectionId),
       attendance: 'reconnecting',
     }
 
     this.#byConnection.set(connectionId, member)
-    return [...this.#assignAddress(member, entry), { kind: 'arrived', member }]
+    return [...this.#assignAddress(member, listing), { kind: 'arrived', member }]
   }
 
-  #update(member: KnownMember, entry: RosterMember): RosterChange[] {
-    const displaced = this.#assignAddress(member, entry)
+  #update(member: KnownMember, listing: RosterMember): RosterChange[] {
+    const displaced = this.#assignAddress(member, listing)
     const kind = member.attendance === 'present' ? 'returned' : 'reachChanged'
-    return [...displaced, { kind, member }, ...this.setMetadata(member.address, entry.metadata)]
+    return [...displaced, { kind, member }, ...this.setMetadata(member.address, listing.metadata)]
   }
 
-  /** Moves the member to the entry's address, and removes any other member that had it before. */
-  #assignAddress(member: KnownMember, entry: RosterMember): RosterChange[] {
+  /** Moves the member to the listing's address, and removes any other member that had it before. */
+  #assignAddress(member: KnownMember, listing: RosterMember): RosterChange[] {
     this.#releaseAddress(member)
-    const displaced = this.leave(entry.address, 'timeout')
+    const displaced = this.leave(listing.address, 'timeout')
 
-    member.address = entry.address
-    member.joinPosition = entry.joinPosition
-    member.connectedAtMs = entry.connectedAtMs
+    member.address = listing.address
+    member.joinPosition = listing.joinPosition
+    member.connectedAtMs = listing.connectedAtMs
     this.#byAddress.set(member.address, member)
 
-    const isReconnecting = entry.connectedAtMs === 0
+    const isReconnecting = listing.connectedAtMs === NOT_CONNECTED
     this.#setAttendance(member, isReconnecting ? 'reconnecting' : 'present')
 
     return displaced
@@ -226,7 +229,7 @@ export class Roster {
     }
 
     this.#setAttendance(member, 'reconnecting')
-    member.connectedAtMs = 0
+    member.connectedAtMs = NOT_CONNECTED
 
     return [{ kind: 'reachChanged', member }]
   }
@@ -279,7 +282,7 @@ export class Roster {
     for (const member of this.members()) {
       this.#setAttendance(member, 'missing')
       member.joinPosition = 0
-      member.connectedAtMs = 0
+      member.connectedAtMs = NOT_CONNECTED
     }
   }
 

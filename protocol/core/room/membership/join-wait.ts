@@ -4,8 +4,8 @@
 import { NEVER } from '../../base/units.ts'
 
 /**
- * `join()` stops waiting when none of those members has answered for this long, which leaves time
- * to ask a second member for the room key.
+ * `join()` stops waiting when none of those members has answered for this long. Presence can be
+ * encrypted with the room's key, so this leaves time to ask two members in turn for that key.
  */
 export const JOIN_PATIENCE_MS = 1_400
 
@@ -28,9 +28,10 @@ export class JoinWait<Member> {
     return this.#awaited.has(member)
   }
 
-  /** Waits for the member, unless it has come after us. */
+  /** Waits for a member that was there before us. One that arrives after we entered is ignored. */
   add(member: Member): void {
-    if (!this.isStarted) {
+    const wasHereBeforeUs = !this.isStarted
+    if (wasHereBeforeUs) {
       this.#awaited.add(member)
     }
   }

@@ -193,10 +193,10 @@ export class MembershipMachine<Message>
 
       case 'wake':
         this.#handleTimeouts()
-        return this.#sendPresence()
+        return this.#sendDuePresence()
 
       case 'endOfTurn':
-        return this.#sendPresence()
+        return this.#sendDuePresence()
 
       case 'close':
         for (const id of this.#held.senders()) {
@@ -480,8 +480,8 @@ export class MembershipMachine<Message>
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
-  /** Sends our presence where it is due. Nothing is sent before we first enter the room. */
-  #sendPresence(): void {
+  /** Nothing is sent before we first enter the room. */
+  #sendDuePresence(): void {
     if (this.#joinWait.isStarted) {
       this.#ownPresence.sendDue(this.#nowMs)
     }
