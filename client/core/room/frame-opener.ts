@@ -108,7 +108,9 @@ export class FrameOpener {
         // An epoch record is valid only as an entry of the log.
         return position === undefined
           ? dropped('unexpected')
-          : this.#openWithinLimit(sender, bytes.length, () => this.#openRecord(sender, frame, position))
+          : this.#openWithinLimit(sender, bytes.length, () =>
+              this.#openRecord(sender, frame, position),
+            )
     }
   }
 

@@ -102,7 +102,11 @@ export class KeySession {
   // ---- frames -----------------------------------------------------------------------------------
 
   /** Fetches the frame's key if necessary. Only an entry of the log has a `position`. */
-  open(sender: KeyMember, frame: Uint8Array, position: LogPosition | undefined): Promise<OpenResult> {
+  open(
+    sender: KeyMember,
+    frame: Uint8Array,
+    position: LogPosition | undefined,
+  ): Promise<OpenResult> {
     return this.#opener.open(sender, getMemberHash(sender), frame, position)
   }
 

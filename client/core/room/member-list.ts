@@ -5,7 +5,11 @@
 // *current* from its arrival until its departure, and *listed* from its `join` event until its
 // `leave` event. Its entry outlasts both, until its last messages have been delivered.
 
-import { type KnownMember, lacks, type MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import {
+  type KnownMember,
+  lacks,
+  type MemberAccess,
+} from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
 import { isServerUser, toContact } from '../base/endpoint.ts'

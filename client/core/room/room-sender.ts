@@ -97,7 +97,11 @@ export class RoomSender implements ChannelOwner {
   ): Promise<Via> {
     const { delivery, members, self } = this.#view
     const recipients = recipient === undefined ? members.current : [recipient]
-    const { bytes, confirm } = self.attachPresence(message, recipients, options.priority ?? 'normal')
+    const { bytes, confirm } = self.attachPresence(
+      message,
+      recipients,
+      options.priority ?? 'normal',
+    )
 
     const sending =
       recipient !== undefined && options.isUnordered

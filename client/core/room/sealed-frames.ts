@@ -165,7 +165,11 @@ export class SealedFrames {
 
   async openPresence(sender: KnownMember): Promise<void> {
     const frame = sender.metadata
-    const unreadable = this.#deliverUnlessUnreadable('presence', sender, await this.keys.open(sender, frame))
+    const unreadable = this.#deliverUnlessUnreadable(
+      'presence',
+      sender,
+      await this.keys.open(sender, frame),
+    )
 
     // If the frame is unreadable, `keys.open` has already spent time trying to fetch its key. We
     // start another try, unless the member has replaced this presence or no longer shares our key.

@@ -14,7 +14,13 @@ import type { DropReason } from '../../base/drops.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import type { LeftReason } from '../../wire/frame-registry.ts'
 import type { Frame, FrameOf, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
-import { type Departure, type KnownMember, NOT_CONNECTED, Roster, type RosterChange } from './roster.ts'
+import {
+  type Departure,
+  type KnownMember,
+  NOT_CONNECTED,
+  Roster,
+  type RosterChange,
+} from './roster.ts'
 
 export type LogEntry = { readonly position: number } & (
   | { readonly kind: 'join'; readonly member: KnownMember }

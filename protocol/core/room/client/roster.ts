@@ -162,8 +162,8 @@ export class Roster {
   }
 
   /**
-   * Applies one listing of the edge's list. If the replayed log has already brought the member up to
-   * date, only its metadata can differ, and we do not report it as having returned.
+   * Applies one listing of the edge's list. If the replayed log has already brought the member up
+   * to date, only its metadata can differ, and we do not report it as having returned.
    */
   #reconcileListing(listing: RosterMember): RosterChange[] {
     const known = this.at(listing.address)
