@@ -13,18 +13,20 @@ export interface DirectConnectorOptions {
   readonly winsTies: boolean
 }
 
-type Link = ConnectableLink & { readonly isClosed: boolean }
+interface ClosableLink extends ConnectableLink {
+  readonly isClosed: boolean
+}
 
 export class DirectConnector {
   /** Undefined until either side wants a direct connection, and its code has loaded. */
   negotiation: Negotiation | undefined
-  readonly #link: Link
+  readonly #link: ClosableLink
   readonly #options: DirectConnectorOptions
   #loading: Promise<void> | undefined
   #offerAlarm: Alarm | undefined
   #earliestOfferAtMs = 0
 
-  constructor(link: Link, options: DirectConnectorOptions) {
+  constructor(link: ClosableLink, options: DirectConnectorOptions) {
     this.#link = link
     this.#options = options
   }

@@ -1,18 +1,24 @@
 // Performs the asynchronous cryptography that the key exchange machine requests, and holds the
-// resulting sessions. It makes no decisions itself, and reports each result through `onResult`.
+// resulting keys. `SecureLink` passes the machine's effects in, and each result goes back to the
+// machine through `onResult`. This file makes no decisions itself.
 //
-// A *task* is our side of one exchange with the peer, on one route (`Path`). It is either a
-// handshake, whose messages M1, M2 and M3 establish the keys of a *session*, or a *join*, which
-// extends a session to another route. A session has the id of the task that established it.
+// A *task* is our side of one exchange with the peer, on one *path* (a relay or a direct
+// connection). Its goal is one of these:
+//
+//   dial, answer   start a handshake (the messages M1, M2 and M3), or answer the peer's
+//   join, accept   ask to use the keys of a handshake on another path, or accept the peer's request
+//
+// The keys of one handshake are a `LiveSession`, which has the id of the task that established it.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
 import { Responder } from '../../../protocol/core/session/handshake/responder.ts'
 import { eraseSession, type Session } from '../../../protocol/core/session/handshake/session.ts'
 import type {
-  KeyExchangeEffect,
+  BeginTaskEffect,
   TaskResult,
 } from '../../../protocol/core/session/key-exchange/types.ts'
 import type { Path } from '../base/path.ts'
@@ -25,17 +31,18 @@ export interface HandshakeOptions {
   readonly peer: Uint8Array
   /** Returns false if too many handshakes were answered recently. */
   readonly admits: () => boolean
-  /** Called with an error that no peer should be able to cause, such as a failure of WebCrypto. */
+  /**
+   * Reports an error that no peer should be able to cause, such as a failure of WebCrypto. It
+   * returns undefined, so `promise.catch(onFailure)` resolves to undefined after a failure.
+   */
   readonly onFailure: (error: unknown) => undefined
 }
 
-type BeginEffect = Extract<KeyExchangeEffect, { kind: 'beginTask' }>
-
 interface RunningTask {
-  /** Resolves once the task has started. Undefined means that it could not start. */
-  readonly exchange: Promise<Exchange | undefined>
-  /** Resolves once the task has handled every message that it has been given so far. */
-  queue: Promise<unknown>
+  /** Runs the task's steps in order: its start, each of the peer's messages, and its end. */
+  readonly queue: SerialQueue
+  /** Set by the first step, unless the task could not start. */
+  exchange?: Exchange | undefined
 }
 
 export class HandshakeTasks {
@@ -60,12 +67,14 @@ export class HandshakeTasks {
   }
 
   /** Starts a task. If that fails, the machine gets the result `failed`. */
-  begin(effect: BeginEffect, path: Path): void {
-    const exchange = this.#startExchange(effect, path).catch(this.#options.onFailure)
-    this.#runningTasks.set(effect.taskId, { exchange, queue: exchange })
+  begin(effect: BeginTaskEffect, path: Path): void {
+    const starting = this.#startExchange(effect, path).catch(this.#options.onFailure)
+    const task: RunningTask = { queue: new SerialQueue() }
+    this.#runningTasks.set(effect.taskId, task)
 
-    void exchange.then((started) => {
-      if (started === undefined) {
+    void task.queue.run(async () => {
+      task.exchange = await starting
+      if (task.exchange === undefined) {
         this.#report(effect.taskId, { kind: 'failed' })
       }
     })
@@ -82,10 +91,9 @@ export class HandshakeTasks {
     }
 
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
-    task.queue = task.queue.then(async () => {
-      const exchange = await task.exchange
-      if (exchange !== undefined && this.#runningTasks.has(taskId)) {
-        const result = await exchange.receive(copy).catch(this.#options.onFailure)
+    void task.queue.run(async () => {
+      if (task.exchange !== undefined && this.#runningTasks.has(taskId)) {
+        const result = await task.exchange.receive(copy).catch(this.#options.onFailure)
         this.#report(taskId, result ?? { kind: 'failed' })
       }
     })
@@ -95,10 +103,11 @@ export class HandshakeTasks {
   end(taskId: number): void {
     const task = this.#runningTasks.get(taskId)
     this.#runningTasks.delete(taskId)
-    void task?.queue.then(async () => (await task.exchange)?.close?.())
+    void task?.queue.run(() => task.exchange?.close?.())
   }
 
-  eraseSession(sessionId: number): void {
+  /** Erases the session's keys, and forgets it. */
+  closeSession(sessionId: number): void {
     const session = this.#sessions.get(sessionId)
     this.#sessions.delete(sessionId)
     session?.close()
@@ -110,7 +119,7 @@ export class HandshakeTasks {
     }
 
     for (const sessionId of this.#sessions.keys()) {
-      this.eraseSession(sessionId)
+      this.closeSession(sessionId)
     }
   }
 
@@ -122,18 +131,18 @@ export class HandshakeTasks {
     if (this.#runningTasks.has(taskId)) {
       this.#onResult(taskId, result)
     } else if (result.kind === 'established') {
-      this.eraseSession(taskId)
+      this.closeSession(taskId)
     }
   }
 
-  /** Resolves to undefined for a join whose session is gone, or can take no more routes. */
-  async #startExchange({ taskId, goal }: BeginEffect, path: Path): Promise<Exchange | undefined> {
+  /** Resolves to undefined for a join whose session is gone, or can take no more paths. */
+  async #startExchange({ taskId, goal }: BeginTaskEffect, path: Path): Promise<Exchange | undefined> {
     switch (goal.kind) {
       case 'dial':
         return this.#dial(taskId, path)
 
       case 'answer':
-        return this.#respond(taskId, path)
+        return this.#answer(taskId, path)
 
       case 'join': {
         const send = (bytes: Uint8Array) => this.#report(taskId, { kind: 'send', bytes })
@@ -141,14 +150,14 @@ export class HandshakeTasks {
       }
 
       case 'accept':
-        return this.getSession(goal.sessionId)?.answerJoin(path)
+        return this.getSession(goal.sessionId)?.acceptJoin(path)
     }
   }
 
   /** Starts a handshake as its initiator. */
   async #dial(taskId: number, path: Path): Promise<Exchange> {
     const { suite, identity, peer } = this.#options
-    const binding = path.binding('initiator') // Makes the keys valid only on this route.
+    const binding = path.binding('initiator') // Makes the keys valid only on this path.
 
     // A *hello* is an M1 that the edge has already passed to the peer when we entered its room. We
     // continue that handshake instead of starting another.
@@ -175,7 +184,7 @@ export class HandshakeTasks {
   }
 
   /** Answers the peer's handshake. */
-  async #respond(taskId: number, path: Path): Promise<Exchange> {
+  async #answer(taskId: number, path: Path): Promise<Exchange> {
     const { suite, identity, peer, admits } = this.#options
     const responder = await Responder.listen(suite, {
       identity,

@@ -7,7 +7,7 @@
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
-import type { Session } from '../../../protocol/core/session/handshake/session.ts'
+import type { Role, Session } from '../../../protocol/core/session/handshake/session.ts'
 import type { TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
@@ -25,7 +25,7 @@ export class LiveSession {
   readonly records: RecordLayer
   readonly updater: KeyUpdater
   readonly #joiner: PathJoiner
-  readonly #role: Session['role']
+  readonly #role: Role
 
   /** Takes ownership of all of the session's secrets. */
   constructor(id: number, suite: Suite, session: Session, nowMs: number) {
@@ -60,7 +60,7 @@ export class LiveSession {
   }
 
   /** Returns the handler for the peer's join request on this path. */
-  answerJoin(path: Path): Exchange {
+  acceptJoin(path: Path): Exchange {
     return {
       receive: async (request) => {
         const result = await this.#joiner.receive(request, path.binding(this.#role))

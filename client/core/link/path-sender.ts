@@ -56,11 +56,11 @@ export class PathSender {
     const sink: RecordSink = {
       send: (record) => path.send(channel, record),
       // The path can wait for a record that is being encrypted, and send several in one batch.
-      expect: (encrypting) => path.holdBatchFor?.(encrypting),
+      holdBatchFor: (encrypting) => path.holdBatchFor?.(encrypting),
       onFailure: this.#onFailure,
     }
-    const to = toRecordChannel(path, this.pathNumber, channel)
-    const writer = new RecordWriter(this.session.records, to, bytesMax, sink, this.#nowMs)
+    const recordChannel = toRecordChannel(path, this.pathNumber, channel)
+    const writer = new RecordWriter(this.session.records, recordChannel, bytesMax, sink, this.#nowMs)
     this.#writers.set(channel, writer)
 
     return writer

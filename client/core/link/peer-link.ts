@@ -23,7 +23,7 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
-import type { Departure } from '../../../protocol/core/room/client/roster.ts'
+import type { Departure, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import {
   DATAGRAMS_HELD_MAX,
   DATAGRAMS_HELD_MS,
@@ -166,7 +166,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- what we know about the endpoint ----------------------------------------------------------
 
   /** The endpoint's user, and its rights in the application. */
-  get access(): Endpoint['access'] {
+  get access(): MemberAccess | undefined {
     return this.rights.forApplication
   }
 

@@ -35,7 +35,7 @@ export interface RoomRelay {
   /** Returns false while the member has yet to prove that it knows the room's password. */
   permitsLink(connectionId: string): boolean
   /** Makes the room's next batch of outgoing frames wait for this encryption to finish. */
-  expect(encrypting: Promise<unknown>): void
+  holdBatchFor(encrypting: Promise<unknown>): void
 }
 
 export interface CircuitRelay {

@@ -65,7 +65,7 @@ export class RoomPath implements RelayPath {
 
   /** Makes the room wait for a payload that is still being encrypted, to send it in one batch. */
   holdBatchFor(encrypting: Promise<unknown>): void {
-    this.#room.expect(encrypting)
+    this.#room.holdBatchFor(encrypting)
   }
 
   /**

@@ -3,7 +3,7 @@
 // *records*, each with one or more encrypted frames.
 //
 // The key exchange machine decides when to start a handshake and which path gets keys, and
-// `HandshakeTasks` does the cryptography for it. One handshake's session serves all paths.
+// `HandshakeTasks` does the cryptography for it. A handshake's keys, a *session*, serve all paths.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
@@ -19,6 +19,8 @@ import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/
 import type {
   KeyExchangeEffect,
   KeyExchangeInput,
+  OpenPathEffect,
+  PathEffect,
 } from '../../../protocol/core/session/key-exchange/types.ts'
 import type { RekeyResult } from '../../../protocol/core/session/records/key-update.ts'
 import { concatWithHeadroom } from '../../../protocol/core/session/records/layout.ts'
@@ -56,7 +58,7 @@ const HANDSHAKE_MARK = 0x57
  */
 const REKEY_RETRY_MS = 5_000
 
-/** What a path has while it belongs to a session. A new session starts it afresh. */
+/** The keys that one session has given to a path. A new session replaces this whole object. */
 interface PathKeys {
   readonly sender: PathSender
   /** A path decrypts as soon as it has keys, but sends only once the machine has opened it. */
@@ -70,7 +72,7 @@ interface PathState {
   readonly id: number
   readonly path: Path
   keys?: PathKeys | undefined
-  /** True if the path has had other keys before. Records with those may still be in transit. */
+  /** True if the path has had other keys before. Older records may still be in transit. */
   isReused: boolean
 }
 
@@ -89,7 +91,7 @@ export class SecureLink {
   readonly #tasks: HandshakeTasks
   readonly #paths = new Map<Path, PathState>()
   /** Records that arrived before their keys. */
-  #held: HeldRecord[] = []
+  #heldRecords: HeldRecord[] = []
   #heldBytes = 0
   /** Total size of the records that are being decrypted. */
   #decryptingBytes = 0
@@ -106,7 +108,7 @@ export class SecureLink {
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#time)
     this.#tasks = new HandshakeTasks(options, this.#time.nowMs, (taskId, result) => {
       this.#runner.dispatch({ kind: 'result', taskId, result })
-      this.#retryHeld()
+      this.#retryHeldRecords()
     })
   }
 
@@ -122,7 +124,7 @@ export class SecureLink {
       return
     }
 
-    this.#detach(state)
+    this.#removeKeys(state)
     this.#paths.delete(path)
     this.#runner.dispatch({ kind: 'pathRemoved', pathId: state.id })
   }
@@ -173,13 +175,13 @@ export class SecureLink {
     this.#runner.stop()
 
     for (const state of this.#paths.values()) {
-      this.#detach(state)
+      this.#removeKeys(state)
     }
 
     this.#paths.clear()
     this.#tasks.close()
     this.#eraseAlarm?.cancel()
-    this.#held = []
+    this.#heldRecords = []
   }
 
   // ---- effects of the key exchange --------------------------------------------------------------
@@ -191,13 +193,13 @@ export class SecureLink {
 
       case 'endTask':
         // A task can end without a result, and records may have been waiting for it.
-        queueMicrotask(() => this.#retryHeld())
+        queueMicrotask(() => this.#retryHeldRecords())
         return this.#tasks.end(effect.taskId)
 
       case 'eraseSession':
         this.#eraseAlarm?.cancel()
         this.#eraseAlarm = undefined
-        return this.#tasks.eraseSession(effect.sessionId)
+        return this.#tasks.closeSession(effect.sessionId)
 
       case 'drop':
         return this.#listener.dropped(effect.reason)
@@ -212,7 +214,7 @@ export class SecureLink {
     }
   }
 
-  #performOnPath(state: PathState, effect: Extract<KeyExchangeEffect, { pathId: number }>): void {
+  #performOnPath(state: PathState, effect: PathEffect): void {
     switch (effect.kind) {
       case 'beginTask':
         return this.#tasks.begin(effect, state.path)
@@ -241,14 +243,14 @@ export class SecureLink {
         return this.#openPath(state, effect)
 
       case 'detach':
-        return this.#detach(state)
+        return this.#removeKeys(state)
 
       case 'giveUp':
         return state.path.giveUp()
     }
   }
 
-  #openPath({ path, keys }: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
+  #openPath({ path, keys }: PathState, effect: OpenPathEffect): void {
     if (keys === undefined || keys.isOpen) {
       return
     }
@@ -269,8 +271,8 @@ export class SecureLink {
     }
   }
 
-  /** Takes the keys away from a path. */
-  #detach(state: PathState): void {
+  /** Takes the keys away from a path, and tells the listener if no other of its kind is open. */
+  #removeKeys(state: PathState): void {
     const { keys, path } = state
     if (keys === undefined) {
       return
@@ -333,7 +335,7 @@ export class SecureLink {
   async #receiveRecord(state: PathState, channel: PathChannel, bytes: Uint8Array): Promise<void> {
     const { keys, path } = state
     if (keys === undefined) {
-      return this.#hold(path, channel, bytes)
+      return this.#holdUntilKeysArrive(path, channel, bytes)
     }
 
     // If the peer sends faster than we can decrypt, we drop its records to limit our memory use.
@@ -353,7 +355,7 @@ export class SecureLink {
     this.#scheduleKeyErasure(session.records)
 
     if (result === undefined) {
-      return
+      return // The cryptography has failed, and `onFailure` has reported that.
     }
 
     // The path has lost these keys while the record was being decrypted.
@@ -413,22 +415,22 @@ export class SecureLink {
    * the handshake is still running. A direct connection preserves order, so such a record is
    * dropped there.
    */
-  #hold(path: Path, channel: PathChannel, bytes: Uint8Array): void {
+  #holdUntilKeysArrive(path: Path, channel: PathChannel, bytes: Uint8Array): void {
     const isFull =
-      this.#held.length >= HELD_RECORDS_MAX ||
+      this.#heldRecords.length >= HELD_RECORDS_MAX ||
       this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX
     if (path.via !== 'relay' || isFull || !this.#machine.isBusy) {
       return this.#listener.dropped('stale')
     }
 
-    this.#held.push({ path, channel, bytes: bytes.slice() })
+    this.#heldRecords.push({ path, channel, bytes: bytes.slice() })
     this.#heldBytes += bytes.length
   }
 
   /** Receives the held records again. Those that still have no keys are held again, or dropped. */
-  #retryHeld(): void {
-    const held = this.#held
-    this.#held = []
+  #retryHeldRecords(): void {
+    const held = this.#heldRecords
+    this.#heldRecords = []
     this.#heldBytes = 0
 
     for (const { path, channel, bytes } of held) {

@@ -163,7 +163,7 @@ export class RoomConnection implements RoomRelay {
   }
 
   /** Announces a record that a link is still encrypting, so that the next batch waits for it. */
-  expect(record: Promise<unknown>): void {
+  holdBatchFor(record: Promise<unknown>): void {
     const forget = () => this.#encrypting.delete(record)
     this.#encrypting.add(record)
     record.then(forget, forget) // The link handles a failure.

@@ -5,6 +5,7 @@
 // over intervals in which a backlog built up. An interval starts with a send and ends with an
 // acknowledgement, so it includes a round trip, and the result is a lower bound.
 
+import type { PathName } from '../base/traffic.ts'
 import { KIB } from '../base/units.ts'
 import { smoothed } from './round-trip.ts'
 
@@ -30,19 +31,17 @@ export interface LinkQuality {
   readonly reliability?: number | undefined
 }
 
-type Via = 'direct' | 'relay'
-
 export class LinkMeter {
   #reliability: number | undefined
   /** How many messages have been delivered or have failed. */
   #sampleCount = 0
-  readonly #kbps: { [via in Via]?: number } = {}
+  readonly #kbps: { [via in PathName]?: number } = {}
   /** The size of the messages that have been sent and have no outcome yet. */
   #pendingBytes = 0
   /** The current interval: its start, the bytes acknowledged in it, and its largest backlog. */
   #interval = { sinceMs: 0, acknowledgedBytes: 0, peakBytes: 0 }
 
-  qualityOn(via: Via | undefined): LinkQuality {
+  qualityOn(via: PathName | undefined): LinkQuality {
     return { bandwidthKbps: via && this.#kbps[via], reliability: this.#reliability }
   }
 
@@ -59,7 +58,7 @@ export class LinkMeter {
    * `outcome` is the path that delivered the message, or `cancelled` if the message ended for a
    * reason that is not the link's fault.
    */
-  onSettled(bytes: number, outcome: Via | 'failed' | 'cancelled', nowMs: number): void {
+  onSettled(bytes: number, outcome: PathName | 'failed' | 'cancelled', nowMs: number): void {
     this.#pendingBytes -= bytes
 
     if (outcome === 'cancelled') {
@@ -85,7 +84,7 @@ export class LinkMeter {
     this.#reliability = previous + weight * (sample - previous)
   }
 
-  #updateBandwidth(via: Via, bytes: number, nowMs: number): void {
+  #updateBandwidth(via: PathName, bytes: number, nowMs: number): void {
     this.#interval.acknowledgedBytes += bytes
 
     const { sinceMs, peakBytes, acknowledgedBytes } = this.#interval

@@ -47,7 +47,7 @@ const AVERAGED_RESPONSES = 32
 /** A path with more loss counts as lossy. It does not become idle, so that we see it recover. */
 const IDLE_LOSS_MAX = 0.05
 
-type State =
+type DirectPathState =
   | { readonly kind: 'down' }
   /** The path is open, but does not respond. If the relay is up, only pings are sent here. */
   | { readonly kind: 'silent' }
@@ -67,7 +67,7 @@ export class PathMonitor {
   readonly #pathChoice: PathChoice
   readonly #settings: Partial<LinkSettings>
 
-  #state: State = { kind: 'down' }
+  #state: DirectPathState = { kind: 'down' }
   /** We trust a path from the moment it opens, but it is *confirmed* only by its first frame. */
   #isConfirmed = false
   /** How often the path has gone silent in quick succession. Each time doubles its probation. */
@@ -322,33 +322,29 @@ export class PathMonitor {
       return false
     }
 
-    const hasWorkedLong =
-      stateBefore.kind === 'steady' && nowMs - stateBefore.sinceMs >= PATH_STEADY_MS
-    this.#recentSilences = hasWorkedLong ? 1 : this.#recentSilences + 1
-    this.#state = { kind: 'silent' }
-    this.#waitingSinceMs = undefined
-    this.#recordResponse('overdue')
+    this.#goSilent(stateBefore, nowMs)
 
     // If the path was still on probation, its earlier silence has already been reported.
     return stateBefore.kind === 'steady'
   }
 
-  /** Returns the pings to send now, and records them as sent. */
+  #goSilent(stateBefore: DirectPathState, nowMs: number): void {
+    const hasWorkedLong =
+      stateBefore.kind === 'steady' && nowMs - stateBefore.sinceMs >= PATH_STEADY_MS
+    this.#recentSilences = hasWorkedLong ? 1 : this.#recentSilences + 1
+
+    this.#state = { kind: 'silent' }
+    this.#waitingSinceMs = undefined
+    this.#recordResponse('overdue')
+  }
+
+  /**
+   * Updates whether the direct path is idle and which path is better. Then returns the pings to
+   * send now, and records them as sent.
+   */
   takeDuePings(isRelayUp: boolean, nowMs: number): readonly Ping[] {
-    // While the relay is down, the direct path is our only evidence that the peer is still there.
-    const isSteady = this.#state.kind === 'steady'
-    if (!isSteady || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
-      this.watchClosely(nowMs)
-    }
-
-    this.#pings.advance(nowMs)
-
-    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
-    // comparison with the relay more likely, and that comparison measures the loss.
-    const directMs = (this.#roundTripMs ?? 0) + 2 * this.#jitterMs
-
-    // Unless the direct path is known to work, we pass no estimate, which rules out a comparison.
-    this.#pathChoice.advance(isSteady && this.#isConfirmed ? directMs : undefined, isRelayUp, nowMs)
+    this.#updateIdleness(isRelayUp, nowMs)
+    this.#updatePathChoice(isRelayUp, nowMs)
 
     // To compare the paths, the same ping goes over both.
     const token = this.#pathChoice.compareIfDue(nowMs)
@@ -366,6 +362,26 @@ export class PathMonitor {
     }
 
     return [{ path: 'direct', token: this.#pings.start(nowMs) }]
+  }
+
+  /** Lets only a steady path with little loss become idle, so that it is pinged rarely. */
+  #updateIdleness(isRelayUp: boolean, nowMs: number): void {
+    // While the relay is down, the direct path is our only evidence that the peer is still there.
+    if (this.#state.kind !== 'steady' || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
+      this.watchClosely(nowMs)
+    }
+
+    this.#pings.advance(nowMs)
+  }
+
+  #updatePathChoice(isRelayUp: boolean, nowMs: number): void {
+    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
+    // comparison with the relay more likely, and that comparison measures the loss.
+    const directMs = (this.#roundTripMs ?? 0) + 2 * this.#jitterMs
+
+    // Unless the direct path is known to work, we pass no estimate, which rules out a comparison.
+    const isKnownToWork = this.#state.kind === 'steady' && this.#isConfirmed
+    this.#pathChoice.advance(isKnownToWork ? directMs : undefined, isRelayUp, nowMs)
   }
 
   wakeAtMs(): number | undefined {

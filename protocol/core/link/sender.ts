@@ -6,8 +6,8 @@
 // notices that we have restarted.
 //
 // After every input, the link (machine.ts) calls `setPath`, then `resend` for retransmissions, and
-// then `nextFragment` for new data. Each takes `bytesMax`, a limit on unacknowledged bytes besides
-// the receiver's window. It is infinite, unless a third peer with small buffers relays the link.
+// then `nextFragment` for new data. The receiver's *window* limits the unacknowledged bytes, and
+// `windowBytesMax` lowers it further if a third peer with small buffers relays the link.
 
 import { hasPassed } from '../base/deadlines.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -69,6 +69,9 @@ interface Fragment {
 /**
  * Loss recovery starts with a timeout, and resends the oldest fragments in batches. Each time a
  * batch is acknowledged, the next one is twice as large. It ends once the receiver has caught up.
+ *
+ * For example, fragments 0 to 39 time out, and we resend 0 to 7. If the peer acknowledges exactly
+ * these, we resend 8 to 23. If it acknowledges more, it had the later ones, and recovery ends.
  */
 interface Recovery {
   /** All fragments before this sequence number have been resent. */
@@ -89,10 +92,15 @@ export interface AcknowledgedMessage {
   readonly via: PathName
 }
 
+/** A measured round trip, and the path that it took. */
+interface RoundTrip {
+  readonly ms: number
+  readonly via: PathName
+}
+
 export interface AckResult {
   readonly acknowledged: AcknowledgedMessage[]
-  /** The measured round trip, and its path. */
-  readonly roundTrip?: { readonly ms: number; readonly via: PathName } | undefined
+  readonly roundTrip?: RoundTrip | undefined
   readonly drop?: DropReason
 }
 
@@ -154,7 +162,7 @@ export class SendingLane {
    * Returns the next fragment that fits into the window. If nothing is in flight, one fragment is
    * always allowed, as a probe for whether the window has reopened.
    */
-  nextFragment(via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
+  nextFragment(via: PathName, windowBytesMax: number, nowMs: number): LinkDataFrame | undefined {
     const message = this.#queue.first()
     if (message === undefined) {
       return undefined
@@ -163,7 +171,7 @@ export class SendingLane {
     const bytes = message.data.subarray(message.sentBytes, message.sentBytes + FRAGMENT_BYTES_MAX)
     const overheadBytes = (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
     const neededBytes = this.#bytesInFlight + bytes.length + overheadBytes
-    const exceedsWindow = neededBytes > Math.min(this.#peerWindowBytes, bytesMax)
+    const exceedsWindow = neededBytes > Math.min(this.#peerWindowBytes, windowBytesMax)
     if (exceedsWindow && this.inFlight.length > 0) {
       return undefined
     }
@@ -205,7 +213,7 @@ export class SendingLane {
 
     const hasProgressed = ackedUntil > this.#oldestUnackedSeq
     const acknowledged: AcknowledgedMessage[] = []
-    let roundTrip: AckResult['roundTrip']
+    let roundTrip: RoundTrip | undefined
 
     while (this.#oldestUnackedSeq < ackedUntil) {
       const fragment = this.inFlight.shift() as Fragment
@@ -238,7 +246,7 @@ export class SendingLane {
   // them are resent.
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
-  resend(via: PathName, roundTripMs: number, bytesMax: number, nowMs: number): LinkDataFrame[] {
+  resend(via: PathName, roundTripMs: number, windowBytesMax: number, nowMs: number): LinkDataFrame[] {
     if (hasPassed(this.timer.dueAtMs, nowMs)) {
       this.timer.backOff(roundTripMs, nowMs)
       this.#recovery = {
@@ -259,7 +267,7 @@ export class SendingLane {
 
     while (frames.length < recovery.batchSize) {
       const fragment = this.inFlight.at(firstIndex + frames.length)
-      if (fragment === undefined || bytes + fragment.bytes.length > bytesMax) {
+      if (fragment === undefined || bytes + fragment.bytes.length > windowBytesMax) {
         break
       }
 
@@ -271,9 +279,9 @@ export class SendingLane {
     recovery.resentUntil += frames.length
 
     // Recovery normally ends in `#handleProgress`, when an acknowledgement goes beyond what we have
-    // resent. With a small `bytesMax` that never happens, because each batch resends everything in
+    // resent. With a small window that never happens, because each batch resends everything in
     // flight. Recovery would then go on and send every new fragment twice, so we end it here.
-    const isSmallWindow = bytesMax < LINK_WINDOW_BYTES
+    const isSmallWindow = windowBytesMax < LINK_WINDOW_BYTES
     const hasResentAll = recovery.resentUntil === this.#nextSeq
     if (isSmallWindow && hasResentAll) {
       this.#recovery = undefined
@@ -286,7 +294,7 @@ export class SendingLane {
    * If the path has changed, returns all unacknowledged fragments for resending. `via` is undefined
    * while there is no path, which stops the timer.
    */
-  setPath(via: PathName | undefined, bytesMax: number, nowMs: number): LinkDataFrame[] {
+  setPath(via: PathName | undefined, windowBytesMax: number, nowMs: number): LinkDataFrame[] {
     if (via !== undefined && via === this.#path) {
       return []
     }
@@ -303,7 +311,7 @@ export class SendingLane {
 
     // If they are too many for the new path, we handle them like fragments that have just timed
     // out, so that `resend` sends them in batches.
-    if (this.#bytesInFlight > bytesMax) {
+    if (this.#bytesInFlight > windowBytesMax) {
       this.timer.dueAtMs = nowMs
       return []
     }

@@ -92,9 +92,10 @@ export function packMessages(frames: readonly Uint8Array[]): Uint8Array[] {
 
 /**
  * Packs the leading frames into a single message. It takes as many frames as fit into `bytesMax`,
- * but at least one. `allocate` provides the message's buffer.
+ * but at least one. `allocate` provides the buffer. It is asked for the size of a batch, of which
+ * a single frame uses all but three bytes.
  */
-export function packMessage(
+export function packLeadingFrames(
   frames: readonly Pieces[],
   bytesMax: number,
   allocate: (bytes: number) => Uint8Array<ArrayBuffer>,

@@ -7,7 +7,7 @@ import { WireError } from '../../../protocol/core/base/bytes.ts'
 import {
   BATCH_FRAMES_MAX,
   MESSAGE_BYTES_MAX,
-  packMessage,
+  packLeadingFrames,
   packMessages,
   splitFrames,
 } from '../../../protocol/core/wire/batch.ts'
@@ -87,7 +87,7 @@ describe('packing frames into messages', () => {
           return [frame.subarray(0, cut), frame.subarray(cut)]
         })
         const whole = packMessages(frames)[0]!
-        const put = packMessage(pieces, MESSAGE_BYTES_MAX, (bytes) => room.subarray(0, bytes))
+        const put = packLeadingFrames(pieces, MESSAGE_BYTES_MAX, (bytes) => room.subarray(0, bytes))
         expect(put.count).toBe(splitFrames(whole).length)
         expect(Buffer.compare(put.message, whole)).toBe(0)
         expect(put.message.buffer).toBe(room.buffer)

@@ -49,7 +49,7 @@ const NEW_SESSION_PAUSE_MS = 30_000
 /** The number that the handshake's own path has in a session. */
 const HANDSHAKE_PATH_NUMBER = 0
 
-interface Session {
+interface CurrentSession {
   /** The id of the task that established the session. */
   readonly id: number
   /** The `initiator` is the side that dialled. */
@@ -70,7 +70,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #paths: PathTable
   readonly #handshakes: Handshakes
   readonly #joins: Joins
-  #session: Session | undefined
+  #session: CurrentSession | undefined
   /**
    * True while we are trying to get keys to send with: by a handshake if the session is missing or
    * stale, and otherwise by a join. We stop trying if our dial fails.

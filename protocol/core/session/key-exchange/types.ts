@@ -78,21 +78,29 @@ export type KeyExchangeInput =
   /** The time that the machine has requested with its `wakeAtMs` has come. */
   | { readonly kind: 'wake' }
 
-export type KeyExchangeEffect =
-  | {
-      readonly kind: 'beginTask'
-      readonly taskId: number
-      readonly pathId: number
-      readonly goal: TaskGoal
-    }
-  /** Pass the peer's message to a task, and report the outcome as a `result` input. */
-  | { readonly kind: 'passToTask'; readonly taskId: number; readonly bytes: Uint8Array }
-  /** The task is no longer needed, so release it. */
-  | { readonly kind: 'endTask'; readonly taskId: number }
+/** Start a task on this path. Report each message that it produces as a `result` input. */
+export interface BeginTaskEffect {
+  readonly kind: 'beginTask'
+  readonly taskId: number
+  readonly pathId: number
+  readonly goal: TaskGoal
+}
+
+/** Records may now be sent on this path. */
+export interface OpenPathEffect {
+  readonly kind: 'open'
+  readonly pathId: number
+  /** If true, send a record immediately, so that the peer can open its side too. */
+  readonly sendsFirst: boolean
+  /** How long the peer took to answer, if a handshake in a large room has opened this path. */
+  readonly roundTripMs?: number | undefined
+}
+
+/** The effects that concern one path. */
+export type PathEffect =
+  | BeginTaskEffect
   /** Send a message of a handshake or a join to the peer. */
   | { readonly kind: 'transmit'; readonly pathId: number; readonly bytes: Uint8Array }
-  /** This session has been replaced. Its id is that of the task that established it. */
-  | { readonly kind: 'eraseSession'; readonly sessionId: number }
   /** From now on, the path uses the keys that this session has for `pathNumber`. */
   | {
       readonly kind: 'attach'
@@ -100,20 +108,19 @@ export type KeyExchangeEffect =
       readonly pathId: number
       readonly pathNumber: number
     }
-  /**
-   * Records may now be sent on this path. If `sendsFirst` is set, send one immediately so that the
-   * peer can open its side too.
-   */
-  | {
-      readonly kind: 'open'
-      readonly pathId: number
-      readonly sendsFirst: boolean
-      /** How long the peer took to answer, if a handshake in a large room has opened this path. */
-      readonly roundTripMs?: number | undefined
-    }
+  | OpenPathEffect
   /** The path no longer has keys, so stop sending records on it. */
   | { readonly kind: 'detach'; readonly pathId: number }
   /** The path is unusable. If it is a direct connection, it must be set up again. */
   | { readonly kind: 'giveUp'; readonly pathId: number }
+
+export type KeyExchangeEffect =
+  | PathEffect
+  /** Pass the peer's message to a task, and report the outcome as a `result` input. */
+  | { readonly kind: 'passToTask'; readonly taskId: number; readonly bytes: Uint8Array }
+  /** The task is no longer needed, so release it. */
+  | { readonly kind: 'endTask'; readonly taskId: number }
+  /** This session has been replaced. Its id is that of the task that established it. */
+  | { readonly kind: 'eraseSession'; readonly sessionId: number }
   /** Count a message that was ignored. */
   | { readonly kind: 'drop'; readonly reason: DropReason }

@@ -19,7 +19,7 @@ import {
   ROOT_LABEL,
 } from '../handshake/labels.ts'
 import { takeSecret, wipe } from '../handshake/secrets.ts'
-import { type Dropped, dropped, otherRole, type Session } from '../handshake/session.ts'
+import { type Dropped, dropped, otherRole, type Role, type Session } from '../handshake/session.ts'
 import { REKEY_BYTES, REKEY_MS } from '../key-exchange/limits.ts'
 import type { RecordType } from './layout.ts'
 import type { RecordLayer } from './record-layer.ts'
@@ -49,7 +49,7 @@ interface NewSecrets {
 export class KeyUpdater {
   readonly #suite: Suite
   readonly #layer: RecordLayer
-  readonly #role: Session['role']
+  readonly #role: Role
   #rootSecret: Uint8Array
   /** The number of key updates so far. Each update begins a new *generation* of keys. */
   #generation = 0

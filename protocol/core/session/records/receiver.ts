@@ -34,7 +34,7 @@ interface RetiredKeys {
 }
 
 /** Keys that may decrypt a record. */
-interface Candidate {
+interface CandidateKeys {
   readonly keys: EpochKeys
   /** The epochs that we have derived on the way to `keys`, which are erased if they fail. */
   readonly derived: readonly EpochKeys[]
@@ -151,7 +151,7 @@ export class RecordReceiver {
 
   // ---- finding a record's keys ------------------------------------------------------------------
 
-  async #findKeys(epochByte: number, nowMs: number): Promise<Candidate | undefined> {
+  async #findKeys(epochByte: number, nowMs: number): Promise<CandidateKeys | undefined> {
     const allKeys = [this.#currentKeys, ...this.#retired.map(({ keys }) => keys)]
     const known = allKeys.find((keys) => keys.byte === epochByte)
     if (known !== undefined) {
@@ -193,7 +193,7 @@ export class RecordReceiver {
     from: EpochKeys,
     epochByte: number,
     storeDerived: (derived: readonly EpochKeys[]) => void,
-  ): Promise<Candidate | undefined> {
+  ): Promise<CandidateKeys | undefined> {
     const steps = from.stepsWithinGeneration(epochByte)
     if (steps === undefined || steps > STEPS_AHEAD_MAX) {
       return undefined

@@ -2,7 +2,7 @@
 // batched into the next *record* (encrypted message), so the cost per frame falls as traffic rises.
 
 import { NO_BYTES } from '../../base/units.ts'
-import { type Pieces, packMessage } from '../../wire/batch.ts'
+import { type Pieces, packLeadingFrames } from '../../wire/batch.ts'
 import type { RecordChannel, RecordLayer } from './record-layer.ts'
 
 /**
@@ -20,8 +20,8 @@ let spareBuffer: Uint8Array<ArrayBuffer> | undefined
 export interface RecordSink {
   /** Receives the records in order. It is not called after `close()`. */
   send(record: Uint8Array): void
-  /** Called when the encryption of a record begins. */
-  expect?(record: Promise<unknown>): void
+  /** Called when the encryption of a record begins, so that an outgoing batch can wait for it. */
+  holdBatchFor?(record: Promise<unknown>): void
   /** Called if encrypting or sending has failed. The writer has closed itself by then. */
   onFailure(error: unknown): void
 }
@@ -85,7 +85,7 @@ export class RecordWriter {
       while (!this.#isClosed && (this.#frames.length > 0 || this.#needsEmptyRecord)) {
         this.#needsEmptyRecord = false
         const sealing = this.#layer.seal(this.#channel, 'data', this.#takeBody(), this.#nowMs())
-        this.#sink.expect?.(sealing)
+        this.#sink.holdBatchFor?.(sealing)
 
         const record = await sealing
         if (!this.#isClosed) {
@@ -114,7 +114,7 @@ export class RecordWriter {
       return NO_BYTES
     }
 
-    const { message, count } = packMessage(this.#frames, this.#bytesMax, (bytes) =>
+    const { message, count } = packLeadingFrames(this.#frames, this.#bytesMax, (bytes) =>
       this.#allocate(bytes),
     )
     this.#frames.splice(0, count)
