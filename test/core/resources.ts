@@ -67,7 +67,7 @@ const ROOM_DELIVERY: Resources = [
 const PEER_LINK: Resources = [
   { '#deliveries': ['#pending'] },
   { '#machine': ['bytesInFlight', { '#incoming.#unread.*': ['bytes'] }] },
-  { '#secure': ['#held', '#heldBytes', '#decryptingBytes'] },
+  { '#secure': ['#heldRecords', '#heldBytes', '#decryptingBytes'] },
 ]
 
 /** A client that is still in its rooms, and whose calls have all settled. */

@@ -136,7 +136,10 @@ export class HandshakeTasks {
   }
 
   /** Resolves to undefined for a join whose session is gone, or can take no more paths. */
-  async #startExchange({ taskId, goal }: BeginTaskEffect, path: Path): Promise<Exchange | undefined> {
+  async #startExchange(
+    { taskId, goal }: BeginTaskEffect,
+    path: Path,
+  ): Promise<Exchange | undefined> {
     switch (goal.kind) {
       case 'dial':
         return this.#dial(taskId, path)

@@ -60,7 +60,13 @@ export class PathSender {
       onFailure: this.#onFailure,
     }
     const recordChannel = toRecordChannel(path, this.pathNumber, channel)
-    const writer = new RecordWriter(this.session.records, recordChannel, bytesMax, sink, this.#nowMs)
+    const writer = new RecordWriter(
+      this.session.records,
+      recordChannel,
+      bytesMax,
+      sink,
+      this.#nowMs,
+    )
     this.#writers.set(channel, writer)
 
     return writer

@@ -15,6 +15,7 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { DeliverEffect } from '../../../protocol/core/link/host-interface.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import {
@@ -558,7 +559,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
+  #deliver({ lane, data, via, ticket }: DeliverEffect): void {
     this.#options.counts.received++
     const size = data.length // Read the length now, so that the closures do not retain the data.
 

@@ -23,30 +23,25 @@ import type { Gate } from './sender.ts'
  */
 export type PathChannel = 'control' | 'bulk' | 'datagram'
 
-export type LinkInput =
-  /**
-   * Queues a reliable message. The host numbers it with a `sendId`, and gets exactly one `settled`
-   * or `rejected` effect for that number, unless it cancels the message first.
-   */
-  | {
-      readonly kind: 'send'
-      readonly sendId: number
-      readonly lane: Lane
-      readonly data: Uint8Array
-      /** The time at which the message times out, if it is not acknowledged by then. */
-      readonly deadlineMs: number
-      readonly priority?: Priority
-      /** Is asked before each piece of the message is sent, so the host can limit its rate. */
-      readonly gate?: Gate | undefined
-      /** The room whose content this is, by which the message can be withdrawn. */
-      readonly room?: string | undefined
-    }
-  /** Gives up on a message without an effect. If part of it has been sent, it may still arrive. */
-  | { readonly kind: 'cancel'; readonly sendId: number }
-  /** Sends unreliable data. */
-  | { readonly kind: 'datagram'; readonly data: Uint8Array }
-  /** A decrypted frame has arrived from the peer. */
-  | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
+/**
+ * Queues a reliable message. The host numbers it with a `sendId`, and gets exactly one `settled`
+ * or `rejected` effect for that number, unless it cancels the message first.
+ */
+export interface SendInput {
+  readonly kind: 'send'
+  readonly sendId: number
+  readonly lane: Lane
+  readonly data: Uint8Array
+  /** The time at which the message times out, if it is not acknowledged by then. */
+  readonly deadlineMs: number
+  readonly priority?: Priority
+  /** Is asked before each piece of the message is sent, so the host can limit its rate. */
+  readonly gate?: Gate | undefined
+  /** The room whose content this is, by which the message can be withdrawn. */
+  readonly room?: string | undefined
+}
+
+export type PathUpInput =
   /**
    * The relay can now carry frames. If the link's handshake has measured a round trip,
    * `roundTripMs` sets the first retransmission timeout of the messages that were queued during
@@ -58,6 +53,16 @@ export type LinkInput =
    * paths, so that its code is downloaded only when a link first gets a direct one.
    */
   | { readonly kind: 'pathUp'; readonly path: 'direct'; readonly monitor: PathMonitor }
+
+export type LinkInput =
+  | SendInput
+  /** Gives up on a message without an effect. If part of it has been sent, it may still arrive. */
+  | { readonly kind: 'cancel'; readonly sendId: number }
+  /** Sends unreliable data. */
+  | { readonly kind: 'datagram'; readonly data: Uint8Array }
+  /** A decrypted frame has arrived from the peer. */
+  | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
+  | PathUpInput
   | { readonly kind: 'pathDown'; readonly path: PathName }
   /**
    * The host's decision about a received message. The application will get the message unless
@@ -77,6 +82,18 @@ export type LinkInput =
   /** Send this at the machine's `wakeAtMs`, and when a `gate` has stopped holding data back. */
   | { readonly kind: 'wake' }
 
+/**
+ * A whole message has arrived. The host passes `ticket` back in its `verdict` input, to say which
+ * message it is accepting or rejecting.
+ */
+export interface DeliverEffect {
+  readonly kind: 'deliver'
+  readonly lane: Lane
+  readonly data: Uint8Array
+  readonly via: PathName
+  readonly ticket: Ticket
+}
+
 export type LinkEffect =
   /** Send a frame to the peer. */
   | {
@@ -86,17 +103,7 @@ export type LinkEffect =
       /** The frame's bytes in several parts, to avoid a copy. */
       readonly frame: readonly Uint8Array[]
     }
-  /**
-   * A whole message has arrived. The host passes `ticket` back in its `verdict` input, to say which
-   * message it is accepting or rejecting.
-   */
-  | {
-      readonly kind: 'deliver'
-      readonly lane: Lane
-      readonly data: Uint8Array
-      readonly via: PathName
-      readonly ticket: Ticket
-    }
+  | DeliverEffect
   | { readonly kind: 'deliverDatagram'; readonly data: Uint8Array; readonly via: PathName }
   /** The peer has accepted our message. */
   | {

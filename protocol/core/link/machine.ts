@@ -33,7 +33,9 @@ import type {
   LinkInput,
   LinkOptions,
   PathChannel,
+  PathUpInput,
   ReadPosition,
+  SendInput,
 } from './host-interface.ts'
 import { IncomingLanes, LANES } from './incoming-lanes.ts'
 import { RESEND_MIN_MS } from './limits.ts'
@@ -236,7 +238,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   // ---- paths ------------------------------------------------------------------------------------
 
-  #onPathUp(input: Extract<LinkInput, { kind: 'pathUp' }>, nowMs: number): void {
+  #onPathUp(input: PathUpInput, nowMs: number): void {
     if (input.path === 'direct') {
       this.#monitor = input.monitor
       this.#monitor.onOpen(nowMs)
@@ -423,7 +425,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return this.#sendingLanes[lane]
   }
 
-  #enqueue(input: Extract<LinkInput, { kind: 'send' }>): void {
+  #enqueue(input: SendInput): void {
     const { lane, priority = 'normal' } = input
     this.#getOrCreateLane(lane).push({ ...input, priority, sentBytes: 0, isGivenUp: false })
   }

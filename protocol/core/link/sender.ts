@@ -246,7 +246,12 @@ export class SendingLane {
   // them are resent.
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
-  resend(via: PathName, roundTripMs: number, windowBytesMax: number, nowMs: number): LinkDataFrame[] {
+  resend(
+    via: PathName,
+    roundTripMs: number,
+    windowBytesMax: number,
+    nowMs: number,
+  ): LinkDataFrame[] {
     if (hasPassed(this.timer.dueAtMs, nowMs)) {
       this.timer.backOff(roundTripMs, nowMs)
       this.#recovery = {

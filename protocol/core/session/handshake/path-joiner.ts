@@ -1,10 +1,12 @@
-// Lets the link between two peers use another route without a new handshake. A route is a room or a
-// data channel, and its *binding* is the description of it that both peers see.
+// Lets the link between two peers use another *path*, a room or a data channel, without a new
+// handshake. A path's *binding* is the description of it that both peers see.
 //
 // One peer sends a *join*, and the other answers with an *accept*. Both messages carry a MAC over
-// the binding, made with a secret from the handshake. Each join gives the route a new path number,
-// from which its keys are derived. The initiator assigns even numbers and the responder odd ones,
-// so no number, and therefore no key, is used twice.
+// the binding, made with a secret from the handshake.
+//
+// Each join gives the path a new number (the `path` fields below), from which its keys are derived.
+// The handshake's path has 0, the initiator's joins take 2, 4, 6 and so on, and the responder's
+// take 1, 3, 5. So no number, and therefore no key, is used twice.
 
 import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs } from '../../crypto/equal-macs.ts'
@@ -19,13 +21,13 @@ import { type Dropped, dropped, otherRole, type Role, type Session } from './ses
 
 /** The number of the path on which the handshake ran. */
 export const FIRST_PATH = 0
-const PATH_MAX = 0xffff
+const PATH_NUMBER_MAX = 0xffff
 /**
- * Maximum number of routes for which we remember the last join. To prevent replays, a join on a
- * route that we do not remember must use a higher path number than all the joins that we have
+ * Maximum number of paths for which we remember the last join. To prevent replays, a join on a
+ * path that we do not remember must use a higher path number than all the joins that we have
  * forgotten.
  */
-const ROUTES_MAX = 8
+const REMEMBERED_PATHS_MAX = 8
 
 /** Each role's number in the derivation of MAC keys. It is also the parity of its path numbers. */
 const ROLE_NUMBER = { initiator: 0, responder: 1 } as const
@@ -55,15 +57,15 @@ export interface PendingJoin {
   receive(bytes: Uint8Array): Promise<{ readonly kind: 'joined'; readonly path: number } | Dropped>
 }
 
-// In these two, `binding` is the route's binding in its encoded form.
-
 interface SentJoin {
   readonly path: number
+  /** The path's encoded binding. */
   readonly binding: Uint8Array
   readonly message: Uint8Array
 }
 
 interface AcceptedJoin {
+  /** The path's encoded binding. */
   readonly binding: Uint8Array
   readonly path: number
   /** The peer's message, and our answer, which we repeat if the same join arrives again. */
@@ -77,14 +79,14 @@ export class PathJoiner {
   readonly #linkId: Uint8Array
   /** Undefined after `close()`. */
   #pathSecret: Uint8Array | undefined
-  #nextPath: number
+  #nextPathNumber: number
   /**
-   * The last accepted join of each route. They are tracked separately, because simultaneous joins
-   * on different routes may arrive in any order.
+   * The last accepted join of each path. They are tracked separately, because simultaneous joins
+   * on different paths may arrive in any order.
    */
   #acceptedJoins: readonly AcceptedJoin[] = []
-  /** Path numbers up to this one are rejected on routes that are not in `#acceptedJoins`. */
-  #highestForgottenPath = FIRST_PATH
+  /** Path numbers up to this one are rejected on paths that are not in `#acceptedJoins`. */
+  #highestForgottenPathNumber = FIRST_PATH
 
   /** Takes ownership of the session's path secret. */
   constructor(suite: Suite, { role, id, paths: pathSecret }: SessionToExtend) {
@@ -92,21 +94,22 @@ export class PathJoiner {
     this.#role = role
     this.#linkId = id.slice()
     this.#pathSecret = takeSecret(pathSecret)
-    this.#nextPath = FIRST_PATH + (role === 'initiator' ? 2 : 1)
+    this.#nextPathNumber = FIRST_PATH + (role === 'initiator' ? 2 : 1)
   }
 
   /**
    * Creates our join for a new path. Returns undefined if the link is closed, or has used all its
    * path numbers.
    */
-  async start(route: Binding): Promise<PendingJoin | undefined> {
-    const path = this.#nextPath
-    if (path > PATH_MAX) {
+  async start(pathBinding: Binding): Promise<PendingJoin | undefined> {
+    const path = this.#nextPathNumber
+    if (path > PATH_NUMBER_MAX) {
       return undefined
     }
-    this.#nextPath += 2
 
-    const binding = await encodeBinding(this.#suite.hash, route)
+    this.#nextPathNumber += 2
+
+    const binding = await encodeBinding(this.#suite.hash, pathBinding)
     const prefix = writePathPrefix('join', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
     const mac = await this.#computeMac(JOIN_LABEL, this.#role, binding, prefix)
     if (mac === undefined) {
@@ -147,7 +150,7 @@ export class PathJoiner {
   }
 
   /** Handles a join from the peer. Invalid input results in a drop, never in a rejection. */
-  async receive(bytes: Uint8Array, route: Binding): Promise<PathJoinResult> {
+  async receive(bytes: Uint8Array, pathBinding: Binding): Promise<PathJoinResult> {
     const received = bytes.slice() // We keep it, and the caller may reuse its buffer.
     const join = readPathMessage('join', received)
     if (join === undefined) {
@@ -162,7 +165,7 @@ export class PathJoiner {
       return dropped('unexpected')
     }
 
-    const binding = await encodeBinding(this.#suite.hash, route)
+    const binding = await encodeBinding(this.#suite.hash, pathBinding)
     const expectedMac = await this.#computeMac(JOIN_LABEL, joinerRole, binding, join.prefix)
     if (expectedMac === undefined || !equalMacs(expectedMac, join.mac)) {
       return dropped('mac')
@@ -200,23 +203,23 @@ export class PathJoiner {
     return this.#acceptedJoins.find((join) => equalBytes(join.binding, binding))
   }
 
-  /** A path number must be higher than the last one on its route, and unused on all others. */
+  /** A path number must be higher than the last one on its path, and unused on all others. */
   #isReplayed(path: number, binding: Uint8Array): boolean {
-    const lastPath = this.#lastJoinOn(binding)?.path ?? this.#highestForgottenPath
-    return path <= lastPath || this.#acceptedJoins.some((join) => join.path === path)
+    const lastPathNumber = this.#lastJoinOn(binding)?.path ?? this.#highestForgottenPathNumber
+    return path <= lastPathNumber || this.#acceptedJoins.some((join) => join.path === path)
   }
 
-  /** Replaces the route's last join, and forgets the oldest routes if there are too many. */
+  /** Replaces the path's last join, and forgets the oldest paths if there are too many. */
   #remember(latest: AcceptedJoin): void {
-    const onOtherRoutes = this.#acceptedJoins.filter(
+    const onOtherPaths = this.#acceptedJoins.filter(
       (join) => !equalBytes(join.binding, latest.binding),
     )
-    const joins = [...onOtherRoutes, latest]
+    const joins = [...onOtherPaths, latest]
 
-    for (const forgotten of joins.slice(0, -ROUTES_MAX)) {
-      this.#highestForgottenPath = Math.max(this.#highestForgottenPath, forgotten.path)
+    for (const forgotten of joins.slice(0, -REMEMBERED_PATHS_MAX)) {
+      this.#highestForgottenPathNumber = Math.max(this.#highestForgottenPathNumber, forgotten.path)
     }
-    this.#acceptedJoins = joins.slice(-ROUTES_MAX)
+    this.#acceptedJoins = joins.slice(-REMEMBERED_PATHS_MAX)
   }
 
   /** Returns undefined after `close()`, because anyone can compute a MAC with an erased key. */
