@@ -5,6 +5,12 @@ import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-regist
 import type { Fields, Peer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 
+interface AdmittedSender {
+  readonly member: Endpoint
+  /** The object by which the application knows the member. */
+  readonly snapshot: Peer<object>
+}
+
 /**
  * An incoming message, stream or call for a room. It can arrive before the edge has announced its
  * sender as a member, so the room may hold it, and later calls either `proceed` or `reject`.
@@ -19,8 +25,7 @@ export interface IncomingItem {
    * The edge passes on only what members send, so the sender was one, even if it has left since.
    */
   readonly cameViaEdge?: boolean
-  /** `snapshot` is the object by which the application knows the member. */
-  proceed(sender: { readonly member: Endpoint; readonly snapshot: Peer<object> }): void
+  proceed(sender: AdmittedSender): void
   reject(reason: Rejection): void
 }
 
@@ -35,9 +40,9 @@ export function admitContent(
   room: AdmittingRoom,
   from: Endpoint,
   receive: (peer: Peer<Fields>) => void,
-  reject: IncomingItem['reject'],
+  reject: (reason: Rejection) => void,
 ): void {
-  const proceed: IncomingItem['proceed'] = ({ member, snapshot }) => {
+  const proceed = ({ member, snapshot }: AdmittedSender) => {
     if (lacks(member, DENIED.send)) {
       reject('not-allowed')
     } else if (room.members.current.includes(member)) {

@@ -12,7 +12,7 @@ export class BufferBudget {
 
   /** Returns false, and reserves nothing, if the bytes would exceed a limit. */
   tryReserve(peerId: string, bytes: number): boolean {
-    const fitsPeer = this.#bytesOf(peerId) + bytes <= BYTES_PER_PEER_MAX
+    const fitsPeer = this.#reservedBytes(peerId) + bytes <= BYTES_PER_PEER_MAX
     const fits = fitsPeer && this.#totalBytes + bytes <= TOTAL_BYTES_MAX
     if (fits) {
       this.#add(peerId, bytes)
@@ -25,14 +25,14 @@ export class BufferBudget {
     this.#add(peerId, -bytes)
   }
 
-  #bytesOf(peerId: string): number {
+  #reservedBytes(peerId: string): number {
     return this.#bytesByPeer.get(peerId) ?? 0
   }
 
   #add(peerId: string, change: number): void {
     this.#totalBytes += change
 
-    const peerBytes = this.#bytesOf(peerId) + change
+    const peerBytes = this.#reservedBytes(peerId) + change
     if (peerBytes > 0) {
       this.#bytesByPeer.set(peerId, peerBytes)
     } else {

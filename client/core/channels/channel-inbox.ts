@@ -167,7 +167,7 @@ export class ChannelInbox<From extends Contact> {
 
     const { message } = waiting
     const result = message.isCompressed
-      ? this.#validateCompressed(message, schema)
+      ? this.#decompressAndCheck(message, schema)
       : runSchema(schema, message.value)
 
     if (result instanceof Promise) {
@@ -183,12 +183,12 @@ export class ChannelInbox<From extends Contact> {
    * Downloads the code for decompression if necessary, and retries that until the client closes. In
    * that case it resolves to undefined, and the message stays unanswered.
    */
-  #validateCompressed(
+  #decompressAndCheck(
     message: ReceivedContent<From>,
     schema: Schema<unknown> | undefined,
   ): Promise<SchemaResult | undefined> {
     return loadCode(loadCompression, { retryWhile: () => !this.#port.isClosed() }).then(
-      (code) => code.validateCompressed(message, (value) => runSchema(schema, value)),
+      (code) => code.decompressAndCheck(message, (value) => runSchema(schema, value)),
       () => undefined,
     )
   }

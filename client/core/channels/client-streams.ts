@@ -201,8 +201,9 @@ export class ClientStreams {
     const streams = new LinkStreams({ peer: link.id, usesEvenIds, machine }, this.#adaptLink(link))
     this.#streamsByLink.set(link, streams)
 
+    // The earlier link's streams have already failed here, but that link could not tell the peer.
     if (machine !== undefined) {
-      streams.notifyOfLostStreams()
+      streams.failAll()
     }
 
     return streams

@@ -11,7 +11,6 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import {
-  type ContentMessage,
   decodeMessage,
   encodeMessage,
   isMessageOrRequest,
@@ -20,9 +19,9 @@ import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { compress, decompress } from '../base/deflate.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
-import type { ReceivedMessage } from './messages.ts'
 import type { OwnerSendOptions } from './owner.ts'
 import type { SchemaResult } from './run-schema.ts'
 
@@ -36,8 +35,22 @@ const BACKLOG_BYTES_MAX = 32 * MIB
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
 const BACKLOG_OVERHEAD_BYTES = 256
 
+/** The part of a received message that decompression reads and changes. */
+interface CompressedMessage {
+  readonly endpoint: Endpoint
+  value: unknown
+  /** The bytes that count against the buffer limits if the message has to wait for a listener. */
+  size: number
+  isCompressed: boolean
+}
+
 /** The messages of one sender that wait to be decompressed, and their total size. */
-const backlogOf = oncePer((_sender: object) => ({ queue: new SerialQueue(), bytes: 0 }))
+interface Backlog {
+  readonly queue: SerialQueue
+  bytes: number
+}
+
+const getBacklog = oncePer((_sender: Endpoint): Backlog => ({ queue: new SerialQueue(), bytes: 0 }))
 
 /**
  * Compresses a message, and passes it to `send`. The time that this takes counts towards the
@@ -52,12 +65,12 @@ export async function sendCompressed(
   const { timeoutMs, signal, reliable } = options
   const deadlineMs = nowMs() + (timeoutMs ?? DEFAULT_TIMEOUT_MS)
 
+  // The promise of the delivery is wrapped in an object, so that the queue does not wait for it.
   const compressAndStartSending = async (callSignal: AbortSignal) => {
     callSignal.throwIfAborted()
     const compressed = await compressMessage(bytes)
     callSignal.throwIfAborted()
 
-    // The promise is wrapped in an object, so that the queue does not wait for the delivery.
     const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
     return { sending: send(compressed, { ...options, timeoutMs: remainingMs }) }
   }
@@ -65,8 +78,11 @@ export async function sendCompressed(
   // `send` rejects by itself once its room or client has closed, so `closed` need never abort.
   const limits = { timeoutMs, signal, closed: new AbortController().signal }
   const { sending } = await within('send', limits, (callSignal) => {
-    const task = () => compressAndStartSending(callSignal)
-    return reliable === false ? task() : queue.run(task)
+    if (reliable === false) {
+      return compressAndStartSending(callSignal)
+    }
+
+    return queue.run(() => compressAndStartSending(callSignal))
   })
 
   return sending
@@ -74,24 +90,31 @@ export async function sendCompressed(
 
 /** Returns the same bytes if the message is small, or if it does not shrink. */
 async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
-  const isSmall = bytes.length < COMPRESS_FROM_BYTES
-  const message = isSmall ? undefined : decodeMessage(bytes)
+  if (bytes.length < COMPRESS_FROM_BYTES) {
+    return bytes
+  }
+
+  const message = decodeMessage(bytes)
   if (message === undefined || !isMessageOrRequest(message)) {
     return bytes
   }
 
   // Only the application's value is compressed. The rest of the message stays readable.
-  const value = await compress(encodeCbor([message.value], 'message'))
-  return value ? encodeMessage(message.room, { ...message, value, isCompressed: true }) : bytes
+  const compressed = await compress(encodeCbor([message.value], 'message'))
+  const hasShrunk = compressed !== undefined
+  if (!hasShrunk) {
+    return bytes
+  }
+
+  return encodeMessage(message.room, { ...message, value: compressed, isCompressed: true })
 }
 
 /**
- * Decompresses and validates a message. A sender's messages are decompressed one at a time, which
- * bounds the memory that it can claim. A failure is returned as `{ issues }`, which is how a
- * channel's schema rejects a message too.
+ * Replaces the message's value with its decompressed form, and validates that. A failure is
+ * returned as `{ issues }`, which is how a channel's schema rejects a message too.
  */
-export async function validateCompressed(
-  message: ReceivedMessage<ContentMessage>,
+export async function decompressAndCheck(
+  message: CompressedMessage,
   validate: (value: unknown) => SchemaResult | Promise<SchemaResult>,
 ): Promise<SchemaResult> {
   // If the channel's schema has changed, the validation for the old one may have come first.
@@ -104,27 +127,37 @@ export async function validateCompressed(
     return { issues: 'the compressed value does not consist of bytes' }
   }
 
-  const backlog = backlogOf(message.endpoint)
+  const backlog = getBacklog(message.endpoint)
   if (backlog.bytes > BACKLOG_BYTES_MAX) {
     return { issues: 'too many messages are waiting to be decompressed' }
   }
 
+  try {
+    await decompressInPlace(message, body, backlog)
+  } catch (error) {
+    return { issues: error }
+  }
+
+  return validate(message.value)
+}
+
+/** A sender's messages are decompressed one at a time, which bounds the memory that it can claim. */
+function decompressInPlace(
+  message: CompressedMessage,
+  body: Uint8Array,
+  backlog: Backlog,
+): Promise<void> {
   const cost = body.length + BACKLOG_OVERHEAD_BYTES
   backlog.bytes += cost
 
-  const decompressing = backlog.queue.run(async () => {
+  return backlog.queue.run(async () => {
     const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
       backlog.bytes -= cost
     })
 
-    // From now on, the message occupies memory in its decompressed form. Its new size is what
-    // counts against the buffer limits if it has to wait for a listener.
     const [value] = decodeCbor(plain)
-    const size = Math.max(message.size, plain.length)
-    Object.assign(message, { value, size, isCompressed: false })
-
-    return value
+    message.value = value
+    message.size = Math.max(message.size, plain.length)
+    message.isCompressed = false
   })
-
-  return decompressing.then(validate, (error) => ({ issues: error }))
 }

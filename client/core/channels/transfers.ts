@@ -13,9 +13,8 @@ import { SHARES } from '../../../protocol/core/base/traffic.ts'
 import type { ByteStream, IncomingFile, StreamOptions, To } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
-import type { CallLimits } from '../base/within.ts'
 import { abortedError } from '../streams/reset-codes.ts'
-import type { PeerStream } from '../streams/stream.ts'
+import type { PeerStream, StreamLimits } from '../streams/stream.ts'
 import { NO_ROOM } from './messages.ts'
 import type { ChannelOwner } from './owner.ts'
 
@@ -27,25 +26,20 @@ const HEADER_BYTES_MAX = 4_096
 /** The header begins with its length, in big-endian order. */
 const LENGTH_BYTES = 2
 
-/**
- * A stream whose header has been read. Whoever receives it must call `stream.accept()` or
- * `stream.refuse()`.
- */
-export interface IncomingStream {
+interface StreamWithHeader {
   readonly room: string
   readonly channel: string
-  /** Set if the stream offers a file. */
-  readonly file?: IncomingFile
-  /**
-   * Set if the stream continues a file. Call it instead of `stream.accept()`, and do not pass the
-   * stream to the application.
-   */
-  readonly resume?: () => void
   readonly stream: PeerStream
 }
 
-/** What the offer of a file turns out to be: either a new `file`, or one to `resume`. */
-export type OfferResult = Pick<IncomingStream, 'file' | 'resume'>
+/** What the offer of a file turns out to be. */
+export type OfferResult =
+  | { readonly kind: 'file'; readonly file: IncomingFile }
+  /** The stream continues a file. `resume` accepts it, and the application never sees it. */
+  | { readonly kind: 'resumption'; readonly resume: () => void }
+
+/** A stream whose header has been read. Whoever receives it must accept or refuse it. */
+export type IncomingStream = StreamWithHeader & ({ readonly kind: 'stream' } | OfferResult)
 
 /** The room or client to which the channel belongs. */
 export type TransferOwner = Pick<
@@ -110,7 +104,7 @@ export async function openWithHeader(
   owner: TransferOwner,
   endpoint: Endpoint,
   { channel, offer }: { readonly channel: string; readonly offer?: object },
-  limits: Pick<CallLimits, 'timeoutMs' | 'signal'>,
+  limits: StreamLimits,
 ): Promise<PeerStream> {
   // `to` may have named a user. Only now do we know the key that the stream goes to.
   owner.assertMaySend(endpoint)
@@ -168,8 +162,11 @@ export async function receiveStream(
   const isFile = offer !== undefined
   stream.bindToRoom(room, { isFile })
 
-  const offerResult = isFile ? await readOffer(offer) : {}
-  return { room, channel, stream, ...offerResult }
+  if (!isFile) {
+    return { kind: 'stream', room, channel, stream }
+  }
+
+  return { room, channel, stream, ...(await readOffer(offer)) }
 }
 
 /** Resolves to the header's CBOR. The stream's `readable` then begins after the header. */

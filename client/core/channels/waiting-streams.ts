@@ -9,6 +9,9 @@ import type { IncomingStream } from './transfers.ts'
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
 const WAITING_STREAMS_MAX = 16
 
+/** A stream or a file that is new to the application. Its `kind` is the name of its event. */
+type NewStream = Exclude<IncomingStream, { kind: 'resumption' }>
+
 /** The part of `Channels` that incoming streams use. */
 export interface StreamChannels<From> {
   /** Finds or creates the channel. Returns undefined if the peer may not make us create another. */
@@ -35,7 +38,7 @@ export function passToChannel<From extends Contact>(
   from: From,
 ): void {
   // The stream continues a file that the application has already accepted.
-  if (incoming.resume) {
+  if (incoming.kind === 'resumption') {
     return incoming.resume()
   }
 
@@ -49,7 +52,7 @@ export function passToChannel<From extends Contact>(
 
 class WaitingStreams<From> {
   readonly #listeners: Listeners<ChannelEvents<unknown, unknown, From>>
-  readonly #queue: { readonly incoming: IncomingStream; readonly from: From }[] = []
+  readonly #queue: { readonly incoming: NewStream; readonly from: From }[] = []
 
   constructor(channel: StreamChannel<From>) {
     this.#listeners = channel.listeners
@@ -60,11 +63,11 @@ class WaitingStreams<From> {
    * Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control
    * limits how much data a waiting stream buffers.
    */
-  receive(incoming: IncomingStream, from: From): void {
+  receive(incoming: NewStream, from: From): void {
     // Discard cancelled streams first, so that they do not count against the limit.
     this.#deliverOrDiscard()
 
-    const hasListener = this.#listeners.has(incoming.file ? 'file' : 'stream')
+    const hasListener = this.#listeners.has(incoming.kind)
     if (!hasListener && this.#queue.length >= WAITING_STREAMS_MAX) {
       return incoming.stream.refuse('too-many-waiting')
     }
@@ -81,13 +84,13 @@ class WaitingStreams<From> {
 
     for (const waiting of taken) {
       const { incoming, from } = waiting
-      const { stream, file } = incoming
+      const { stream } = incoming
       if (stream.readError !== undefined) {
         stream.reset()
-      } else if (!this.#listeners.has(file ? 'file' : 'stream')) {
+      } else if (!this.#listeners.has(incoming.kind)) {
         this.#queue.push(waiting)
-      } else if (file) {
-        this.#listeners.emit('file', file, { from })
+      } else if (incoming.kind === 'file') {
+        this.#listeners.emit('file', incoming.file, { from })
       } else {
         this.#listeners.emit('stream', stream, { from })
       }

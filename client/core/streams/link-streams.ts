@@ -1,8 +1,17 @@
 // The streams of one link, which is the connection to one endpoint of a peer. This class runs the
 // streams machine (protocol/core/streams/machine.ts), and passes its effects to the open streams.
+//
+// channels/client-streams.ts ends the streams when:
+//
+//   a room closes            `closeRoom` ends the streams of that room
+//   the peer loses access    `withdraw` ends them, and also takes back their unsent data
+//   the link drops data      `failAll` ends all streams, and new ones can be opened
+//   the link ends            `failAndDetach` returns the machine, for a later link to continue with
+//   our client closes        `closeAndFlush` notifies the peer, and then `dispose` stops for good
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import {
@@ -12,6 +21,7 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
+import type { RemoteWatcher } from './remote.ts'
 import { resetError, TIMED_OUT } from './reset-codes.ts'
 import { PeerStream, type StreamPort } from './stream.ts'
 
@@ -26,9 +36,9 @@ export interface LinkStreamsOptions {
 /** What the streams need from their link. */
 export interface StreamsLink {
   /** Lets a file transfer find out whether the other end is still there. */
-  readonly remote: StreamPort['remote']
+  readonly remote: RemoteWatcher
   /** Resolves to the number of bytes that a stream may write. Undefined if there is no limit. */
-  readonly waitForBandwidth: StreamPort['waitForBandwidth']
+  readonly waitForBandwidth: (share: Share, bytes: number) => Promise<number> | undefined
   readonly isReachable: () => boolean
   /** Resolves when the peer has the message. */
   send(message: Uint8Array): Promise<unknown>
@@ -65,15 +75,7 @@ export class LinkStreams {
       isFull: (streamId) => this.#machine.isFull(streamId),
       isReachable: link.isReachable,
       progressAtMs: (streamId, expectsData) => this.#machine.progressAtMs(streamId, expectsData),
-      release: (stream) => {
-        // Check that this is still the same stream, because a peer reuses stream numbers after a
-        // reload.
-        if (this.#open.get(stream.id) === stream) {
-          this.#open.delete(stream.id)
-          this.#draining.add(stream)
-          void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
-        }
-      },
+      release: (stream) => this.#release(stream),
     }
   }
 
@@ -99,17 +101,7 @@ export class LinkStreams {
     this.#runner.dispatch({ kind: 'message', message })
   }
 
-  /** Fails all streams on our side, and sends the peer a frame that makes it fail them too. */
-  failAll(): void {
-    this.#runner.dispatch({ kind: 'abandoned' })
-  }
-
-  /**
-   * For a machine from an earlier link: repeats that frame, which the link could no longer send.
-   */
-  notifyOfLostStreams(): void {
-    this.failAll()
-  }
+  // ---- ending streams -----------------------------------------------------------------------------
 
   /**
    * Ends the streams of a room. Resolves when the peer has been notified and has received all
@@ -122,7 +114,7 @@ export class LinkStreams {
       }
     }
 
-    await this.#flush()
+    await this.#untilDeliveredOrPeerLeft()
   }
 
   /** Fails the streams of these rooms, and sends none of the data that they have written. */
@@ -137,6 +129,18 @@ export class LinkStreams {
     }
   }
 
+  /** Fails all streams on our side, and tells the peer that every stream so far is lost. */
+  failAll(): void {
+    this.#runner.dispatch({ kind: 'abandoned' })
+  }
+
+  /** Fails all streams, and returns the machine with which a later link can continue. */
+  failAndDetach(): StreamsMachine {
+    this.failAll()
+    this.#runner.stop()
+    return this.#machine
+  }
+
   /**
    * Ends all streams because the client is closing. Resolves when the peer has been notified and
    * has received all earlier messages.
@@ -149,24 +153,7 @@ export class LinkStreams {
       this.failAll()
     }
 
-    await this.#flush()
-  }
-
-  /** Ends the waiting of `closeRoom` and `closeAndFlush`. The peer may still return. */
-  onPeerLeft(): void {
-    this.#nextDeparture.resolve()
-    this.#nextDeparture = Promise.withResolvers()
-  }
-
-  #flush(): Promise<void> {
-    return Promise.race([this.#lastSending, this.#nextDeparture.promise])
-  }
-
-  /** Fails all streams, and returns the machine with which a later link can continue. */
-  failAndDetach(): StreamsMachine {
-    this.failAll()
-    this.#runner.stop()
-    return this.#machine
+    await this.#untilDeliveredOrPeerLeft()
   }
 
   /** The last step of closing the client. Fails any streams that are left, and stops for good. */
@@ -175,15 +162,40 @@ export class LinkStreams {
     this.failAndDetach()
   }
 
+  /** Ends the waiting of `closeRoom` and `closeAndFlush`. The peer may still return. */
+  onPeerLeft(): void {
+    this.#nextDeparture.resolve()
+    this.#nextDeparture = Promise.withResolvers()
+  }
+
+  /** The link delivers in order, so it is enough to wait for our latest message. */
+  #untilDeliveredOrPeerLeft(): Promise<void> {
+    return Promise.race([this.#lastSending, this.#nextDeparture.promise])
+  }
+
+  // ---- running the machine ------------------------------------------------------------------------
+
   #add(id: number, label: string): PeerStream {
     const stream = new PeerStream(id, this.#peer, label, this.#port)
     this.#open.set(id, stream)
     return stream
   }
 
+  /** Forgets a stream that has ended, once the link no longer has any of its data. */
+  #release(stream: PeerStream): void {
+    // The number may belong to another stream by now, because a peer reuses them after a reload.
+    if (this.#open.get(stream.id) !== stream) {
+      return
+    }
+
+    this.#open.delete(stream.id)
+    this.#draining.add(stream)
+    void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
+  }
+
   #send(sendId: number, message: Uint8Array): void {
-    // The link rejects only when it discards its whole queue. Whoever makes it do so also fails all
-    // streams, so the error needs no handling here.
+    // The link rejects only when it discards its whole queue. That also leads to `failAll` or
+    // `failAndDetach`, so the error needs no handling here.
     this.#lastSending = this.#link.send(message).then(
       () => this.#runner.dispatch({ kind: 'settled', sendId }),
       () => {},
@@ -216,10 +228,15 @@ export class LinkStreams {
   #toError(failure: StreamFailure): WaypostError {
     switch (failure.why) {
       case 'reset':
-        return abortedByPeerError('the peer reset the stream', failure.code)
+      case 'stop': {
+        if (failure.code === TIMED_OUT) {
+          return peerTimedOutError()
+        }
 
-      case 'stop':
-        return abortedByPeerError('the peer stopped reading', failure.code)
+        const problem =
+          failure.why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading'
+        return resetError(problem, { cause: failure.code })
+      }
 
       case 'refused': {
         const { reason } = failure
@@ -244,11 +261,7 @@ export class LinkStreams {
   }
 }
 
-function abortedByPeerError(problem: string, code: number): WaypostError {
-  if (code !== TIMED_OUT) {
-    return resetError(problem, { cause: code })
-  }
-
+function peerTimedOutError(): WaypostError {
   return new WaypostError('timeout', 'the peer gave up, because the transfer made no progress', {
     hint: 'The peer can allow more time with `timeoutMs`.',
   })

@@ -8,7 +8,22 @@ import type { Endpoint } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 
-export class RemoteEndpoint {
+export interface RemoteWatcher {
+  /**
+   * True if the endpoint has left on purpose or was removed. False if it has only lost its
+   * connection, however long ago.
+   */
+  hasLeft(): boolean
+  /**
+   * Sends an empty message. Resolves to true when the endpoint has acknowledged it, and to false if
+   * the link has no relay or gives up.
+   */
+  probe(): Promise<boolean>
+  /** Returns the peer's endpoints that have a relay, which may include this one. Newest last. */
+  listPeerEndpoints(): readonly Endpoint[]
+}
+
+export class RemoteEndpoint implements RemoteWatcher {
   readonly #links: Links
   readonly #peer: string
   #link: PeerLink
@@ -19,18 +34,10 @@ export class RemoteEndpoint {
     this.#link = link
   }
 
-  /**
-   * True if the endpoint has left on purpose or was removed. False if it has only lost its
-   * connection, however long ago.
-   */
   hasLeft(): boolean {
     return this.#refreshLink().hasLeft
   }
 
-  /**
-   * Sends an empty message. Resolves to true when the endpoint has acknowledged it, and to false if
-   * the link has no relay or gives up.
-   */
   async probe(): Promise<boolean> {
     const link = this.#refreshLink()
     if (!link.hasRelay) {
@@ -42,8 +49,7 @@ export class RemoteEndpoint {
     return status === 'fulfilled'
   }
 
-  /** Returns the peer's endpoints that have a relay, which may include this one. Newest last. */
-  siblings(): readonly Endpoint[] {
+  listPeerEndpoints(): readonly Endpoint[] {
     return [...this.#links.all.values()].filter(({ id, hasRelay }) => id === this.#peer && hasRelay)
   }
 

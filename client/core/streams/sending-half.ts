@@ -32,11 +32,10 @@ interface Sink {
 
 export class SendingHalf {
   readonly writable: WritableStream<Uint8Array>
-  /** Set this to false if the writer never changes an array that it has written. */
-  copiesWrites = true
   readonly #sink: Sink
   #controller!: WritableStreamDefaultController
   #state: State = { kind: 'open' }
+  #copiesWrites = true
   /**
    * A write that is waiting for space in the queue, or a close that is waiting for confirmation.
    */
@@ -59,6 +58,11 @@ export class SendingHalf {
 
   get isOpen(): boolean {
     return this.#state.kind === 'open'
+  }
+
+  /** Call this only if the writer never changes an array that it has written. */
+  stopCopyingWrites(): void {
+    this.#copiesWrites = false
   }
 
   /** The queue has space again. */
@@ -122,7 +126,7 @@ export class SendingHalf {
 
   /** Returns a promise only if the writer has to wait. */
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
-    if (this.copiesWrites) {
+    if (this.#copiesWrites) {
       this.#writeWithCopiedTail(bytes)
     } else {
       this.#sink.write(bytes)

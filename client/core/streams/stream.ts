@@ -19,9 +19,8 @@ import type { StreamsInput } from '../../../protocol/core/streams/machine.ts'
 import type { ByteStream } from '../api.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
-import type { CallLimits } from '../base/within.ts'
 import { ReceivingHalf } from './receiving-half.ts'
-import type { RemoteEndpoint } from './remote.ts'
+import type { RemoteWatcher } from './remote.ts'
 import {
   abortedError,
   CODE_MAX,
@@ -41,10 +40,16 @@ export interface WaypostStream extends ByteStream {
   share: Share
 }
 
+/** The timeout and the signal of the call that has opened a stream. */
+export interface StreamLimits {
+  readonly timeoutMs?: number | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
 /** What a stream needs from the `LinkStreams` that it belongs to. */
 export interface StreamPort {
   /** Tells whether the other end is still there. */
-  readonly remote: Pick<RemoteEndpoint, 'hasLeft' | 'probe' | 'siblings'>
+  readonly remote: RemoteWatcher
   dispatch(input: StreamsInput): void
   /** True if the stream has so much unsent data that a writer must wait. */
   isFull(streamId: number): boolean
@@ -129,7 +134,10 @@ export class PeerStream implements WaypostStream {
   bindToRoom(room: string, { isFile }: { readonly isFile: boolean }): void {
     this.#room = room
     this.#writesTimeOut = !isFile
-    this.#sending.copiesWrites = !isFile
+
+    if (isFile) {
+      this.#sending.stopCopyingWrites()
+    }
   }
 
   /**
@@ -167,7 +175,7 @@ export class PeerStream implements WaypostStream {
     return this.#receiving.error
   }
 
-  get remote(): StreamPort['remote'] {
+  get remote(): RemoteWatcher {
     return this.#port.remote
   }
 
@@ -179,7 +187,7 @@ export class PeerStream implements WaypostStream {
   // ---- timeouts ---------------------------------------------------------------------------------
 
   /** Applies a call's timeout and signal to the stream for the rest of its lifetime. */
-  applyCallLimits({ timeoutMs, signal }: Pick<CallLimits, 'timeoutMs' | 'signal'>): void {
+  applyCallLimits({ timeoutMs, signal }: StreamLimits): void {
     this.#chosenTimeoutMs = timeoutMs
 
     if (signal === undefined) {

@@ -133,7 +133,7 @@ export class Negotiation {
     } else if (payload[0] === PROFILE_SIGNAL) {
       this.#receiveProfile(payload)
     } else {
-      this.#receiveFrame(payload)
+      this.#receiveNegotiationFrame(payload)
     }
   }
 
@@ -142,7 +142,7 @@ export class Negotiation {
     return !this.hasConnection && this.#options.declineReason() !== undefined
   }
 
-  #receiveFrame(payload: Uint8Array): void {
+  #receiveNegotiationFrame(payload: Uint8Array): void {
     const frame = tryDecode(payload)
 
     switch (frame?.kind) {

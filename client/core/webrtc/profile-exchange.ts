@@ -26,6 +26,8 @@ export interface ProfileOptions {
   readonly reportAttempt: AttemptReporter
 }
 
+type AttemptOutcome = 'opened' | 'failed'
+
 /** The link to the peer. */
 interface ProfileLink {
   readonly connectionId: string
@@ -55,8 +57,8 @@ export class ProfileExchange {
   readonly #ignoresStatistics = Math.random() < EXPLORED_SHARE
   #peerProfile: Profile = {}
   #lastSentProfile: Profile | undefined
-  /** Whether the first attempt succeeded. Undefined until it has ended. */
-  #hasFirstAttemptOpened: boolean | undefined
+  /** Undefined until the first attempt has ended. */
+  #firstOutcome: AttemptOutcome | undefined
   #hasEverOpened = false
   /** Set while the first NAT measurement is being put off. */
   #measurementAlarm: Alarm | undefined
@@ -116,14 +118,14 @@ export class ProfileExchange {
     })
   }
 
-  endAttempt(outcome: 'opened' | 'failed'): void {
+  endAttempt(outcome: AttemptOutcome): void {
     const hasOpened = outcome === 'opened'
-    this.#hasFirstAttemptOpened ??= hasOpened
+    this.#firstOutcome ??= outcome
     this.#hasEverOpened ||= hasOpened
 
     // The chosen TURN server may be down, so from now on each peer uses its nearest ones again.
     if (!hasOpened) {
-      this.#turnChoice.turnServer = undefined
+      this.#turnChoice.forgetServer()
     }
 
     // The measurement that we have put off can no longer slow the attempt down.
@@ -191,8 +193,8 @@ export class ProfileExchange {
 
     // The outcome of the first attempt goes into the edge's statistics. The reporter ignores it
     // until both profiles are complete, and ignores any repetition after that.
-    const hasOpened = this.#hasFirstAttemptOpened
-    if (this.#isLeader && hasOpened !== undefined) {
+    if (this.#isLeader && this.#firstOutcome !== undefined) {
+      const hasOpened = this.#firstOutcome === 'opened'
       const { connectionId } = this.#link
       this.#reportAttempt(this.#network.profile, this.#peerProfile, connectionId, hasOpened)
     }

@@ -16,20 +16,28 @@ import type { IceServers } from './ice-servers.ts'
 import type { LocalNetwork } from './local-network.ts'
 
 export class TurnChoice {
-  /** The host name of the chosen server. While it is undefined, each peer uses its nearest ones. */
-  turnServer: string | undefined
   /** The fields that we add to our profile. */
   readonly profile: { turnScores?: PerServer; turnMs?: PerServer } = {}
   readonly #servers: IceServers
   readonly #network: LocalNetwork
   readonly #onTimed: () => void
   #step: 'scoring' | 'timing' | 'done' = 'scoring'
+  #turnServer: string | undefined
 
   /** `onTimed` is called when our times have been added to `profile`. */
   constructor(servers: IceServers, network: LocalNetwork, onTimed: () => void) {
     this.#servers = servers
     this.#network = network
     this.#onTimed = onTimed
+  }
+
+  /** The host name of the chosen server. While it is undefined, each peer uses its nearest ones. */
+  get turnServer(): string | undefined {
+    return this.#turnServer
+  }
+
+  forgetServer(): void {
+    this.#turnServer = undefined
   }
 
   /** Adds our scores to `profile`. Returns false if they are there, or if there is no choice. */
@@ -56,8 +64,8 @@ export class TurnChoice {
 
     if (this.#step === 'timing' && turnMs && peer.turnMs) {
       this.#step = 'done'
-      this.turnServer = fastestServer(turnMs, peer.turnMs)
-      return this.turnServer !== undefined
+      this.#turnServer = fastestServer(turnMs, peer.turnMs)
+      return this.#turnServer !== undefined
     }
 
     return false

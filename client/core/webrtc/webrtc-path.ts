@@ -294,14 +294,14 @@ class WebRtcPath implements DirectPath {
     // ICE may switch to a better candidate pair later, but not every browser has this event.
     const ice = this.#peerConnection.sctp?.transport.iceTransport
     if (ice) {
-      ice.onselectedcandidatepairchange = () => void this.#checkTurn()
+      ice.onselectedcandidatepairchange = () => void this.#updateUsesTurn()
     }
 
-    void this.#checkTurn()
+    void this.#updateUsesTurn()
   }
 
   /** Finds out whether the selected candidates go through a TURN server at either end. */
-  async #checkTurn(): Promise<void> {
+  async #updateUsesTurn(): Promise<void> {
     const types = await this.#getCandidateTypes()
     this.usesTurn = types.includes('relay')
 

@@ -54,7 +54,7 @@ class Pair {
   /** Counts how often the link has given up. Messages from before are lost. */
   #epoch = 0
   readonly downloads = new Downloads(undefined)
-  readonly incoming: IncomingStream[] = []
+  readonly incoming: (IncomingStream & { file?: IncomingFile })[] = []
   readonly ada: LinkStreams = this.#host(true, () => this.bob)
   readonly bob: LinkStreams = this.#host(false, () => this.ada)
   readonly #owner = {
@@ -128,7 +128,7 @@ class Pair {
 
             return this.state === 'up'
           },
-          siblings: () => [BOB],
+          listPeerEndpoints: () => [BOB],
         },
         send: (message) => {
           const epoch = this.#epoch
@@ -153,7 +153,7 @@ class Pair {
             this.downloads.receiveOffer(stream, this.from, offer),
           ).then(
             (incoming) => {
-              if (incoming.resume) {
+              if (incoming.kind === 'resumption') {
                 return incoming.resume()
               }
 

@@ -240,11 +240,11 @@ it('does not acknowledge a compressed message if the client closes before its co
 
 it('validates a compressed message again after an earlier validation has decompressed it', async () => {
   // Each validation retries the download on its own timer, so the second can begin this late.
-  const { validateCompressed } = await loadCompression()
+  const { decompressAndCheck } = await loadCompression()
   const text = 'a'.repeat(1_000)
   const value = await compress(encodeCbor([text], 'message'))
   const message = { endpoint: bob, value, size: 20, isCompressed: true }
-  const validate = () => validateCompressed(message as never, (plain) => ({ value: plain }))
+  const validate = () => decompressAndCheck(message as never, (plain) => ({ value: plain }))
 
   expect([await validate(), await validate()]).toEqual([{ value: text }, { value: text }])
 })

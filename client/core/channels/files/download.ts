@@ -6,7 +6,9 @@ import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { ByteStream, Transfer as TransferOptions } from '../../api.ts'
 import { abortedError } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { codeOf, explainReset, resetCodeFor, waitForStep } from './transfer-steps.ts'
+import { errorCode, explainReset, resetCodeFor, waitForStep } from './transfer-steps.ts'
+
+export type DownloadOutcome = 'complete' | 'failed'
 
 export interface DownloadPlan {
   readonly size: number
@@ -14,14 +16,14 @@ export interface DownloadPlan {
   readonly offset: number
   readonly options: TransferOptions
   /** Called exactly once. */
-  onEnd(outcome: 'complete' | 'failed'): void
+  onEnd(outcome: DownloadOutcome): void
 }
 
 export class Download {
   readonly room: string | undefined
   readonly #size: number
   readonly #options: TransferOptions
-  readonly #onEnd: DownloadPlan['onEnd']
+  readonly #onEnd: (outcome: DownloadOutcome) => void
   /** Includes the offset at which the download began. */
   #receivedBytes: number
   #stream: PeerStream
@@ -154,7 +156,7 @@ export class Download {
         return await this.#reader.read()
       } catch (error) {
         const isReplaced = this.#nextStream !== undefined
-        const isOutage = codeOf(error) === 'peer-unreachable'
+        const isOutage = errorCode(error) === 'peer-unreachable'
         if (!isReplaced && !isOutage) {
           throw error
         }
@@ -182,7 +184,7 @@ export class Download {
     throw this.#stopReason
   }
 
-  #end(outcome: 'complete' | 'failed'): void {
+  #end(outcome: DownloadOutcome): void {
     if (this.#hasEnded) {
       return
     }

@@ -10,7 +10,7 @@ import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { Endpoint } from '../../base/endpoint.ts'
 import type { PeerStream } from '../../streams/stream.ts'
 import type { OfferResult } from '../transfers.ts'
-import { Download, type DownloadPlan, sendOffset } from './download.ts'
+import { Download, type DownloadOutcome, type DownloadPlan, sendOffset } from './download.ts'
 import { createIncomingFile } from './incoming-file.ts'
 import { DECLINED, parseOffer } from './offer.ts'
 import { PartialFile } from './partial-file.ts'
@@ -48,25 +48,24 @@ export class Downloads {
     const fileId = `${from.id}-${offer.hash}-${offer.size}`
     const transferKey = `${fileId} ${from.connectionId} ${offer.call}`
 
-    if (!offer.isResumed) {
-      const partial = new PartialFile(this.#storage, fileId, offer)
-      const file = await createIncomingFile({
-        fileId,
-        offer,
-        partial,
-        decline: () => stream.reset(DECLINED),
-        download: (offset, options) =>
-          this.#start(transferKey, stream, { size: offer.size, offset, options }),
-      })
-
-      return { file }
+    if (offer.isResumed) {
+      return { kind: 'resumption', resume: () => this.#resume(transferKey, stream, offer.size) }
     }
 
-    return { resume: () => this.#resume(transferKey, stream, offer.size) }
+    const file = await createIncomingFile({
+      fileId,
+      offer,
+      partial: new PartialFile(this.#storage, fileId, offer),
+      decline: () => stream.reset(DECLINED),
+      download: (offset, options) =>
+        this.#start(transferKey, stream, { size: offer.size, offset, options }),
+    })
+
+    return { kind: 'file', file }
   }
 
   #start(transferKey: string, stream: PeerStream, plan: Omit<DownloadPlan, 'onEnd'>): Download {
-    const onEnd: DownloadPlan['onEnd'] = (outcome) => {
+    const onEnd = (outcome: DownloadOutcome) => {
       this.#active.delete(transferKey)
       if (outcome === 'complete') {
         this.#finished.set(transferKey, true)

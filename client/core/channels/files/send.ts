@@ -56,7 +56,12 @@ export async function sendFile(
     return sending.toEveryone()
   }
 
-  await (isList(to) ? sendToEach(to, (recipient) => sending.to(recipient)) : sending.to(to))
+  if (isList(to)) {
+    await sendToEach(to, (recipient) => sending.toOne(recipient))
+  } else {
+    await sending.toOne(to)
+  }
+
   return undefined
 }
 
@@ -89,7 +94,7 @@ class FileSending {
   }
 
   /** The caller has named this recipient, so its failure is an error, and not just a result. */
-  async to(recipient: To): Promise<void> {
+  async toOne(recipient: To): Promise<void> {
     const endpoint = findRecipient(this.#owner, recipient)
     this.#owner.assertMaySend(endpoint)
 

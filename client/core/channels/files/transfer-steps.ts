@@ -13,13 +13,13 @@ import { NO_REASON, TIMED_OUT } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
 
 /** Returns the `code` of an error. An error that the application has thrown may have none. */
-export function codeOf(error: unknown): WaypostError['code'] | undefined {
+export function errorCode(error: unknown): WaypostError['code'] | undefined {
   return (error as WaypostError).code
 }
 
 /** Returns the code with which we reset a stream, to tell the peer why we have given up. */
 export function resetCodeFor(error: unknown): number {
-  return codeOf(error) === 'timeout' ? TIMED_OUT : NO_REASON
+  return errorCode(error) === 'timeout' ? TIMED_OUT : NO_REASON
 }
 
 export function stalledError(ms: number): WaypostError {
@@ -38,7 +38,7 @@ export function peerLeftError(peerRole: 'sender' | 'receiver'): WaypostError {
  * Rewords a reset, which on the stream of a file can only mean that the other side has given up.
  */
 export function explainReset(error: unknown, peerRole: 'sender' | 'receiver'): unknown {
-  if (codeOf(error) !== 'reset') {
+  if (errorCode(error) !== 'reset') {
     return error
   }
 

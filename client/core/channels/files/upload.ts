@@ -2,7 +2,7 @@
 // format.
 //
 // A peer can have several *tabs* (or processes). Each is an `Endpoint` with its own connection id,
-// and a stream's `remote.siblings()` lists all tabs of its peer.
+// and a stream's `remote.listPeerEndpoints()` lists all tabs of its peer.
 //
 // When its stream is lost, the upload waits for the same tab to return, and continues without
 // involving either application. If a new tab of the same peer appears instead, the peer has
@@ -22,7 +22,7 @@ import type { PeerStream } from '../../streams/stream.ts'
 import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
 import {
-  codeOf,
+  errorCode,
   explainReset,
   peerLeftError,
   resetCodeFor,
@@ -103,7 +103,7 @@ export class Upload {
     const sent = await this.#sendOffer(endpoint, { isResumed: false, timeoutMs: options.timeoutMs })
 
     // None of the tabs that the peer has now can later be the receiver's reloaded page.
-    for (const { connectionId } of sent.stream.remote.siblings()) {
+    for (const { connectionId } of sent.stream.remote.listPeerEndpoints()) {
       ruledOutTabs.add(connectionId)
     }
 
@@ -212,7 +212,7 @@ export class Upload {
     const { ruledOutTabs } = this.#call
     const { remote } = lost.stream
     const isNewTab = (tab: Endpoint) => !ruledOutTabs.has(tab.connectionId) && this.#isInRoom(tab)
-    const newTab = remote.siblings().findLast(isNewTab)
+    const newTab = remote.listPeerEndpoints().findLast(isNewTab)
     if (newTab === undefined) {
       return undefined
     }
@@ -225,7 +225,7 @@ export class Upload {
       return await this.#waitForDecision(sent)
     } catch (error) {
       // A tab that does not answer may be unrelated, while the real receiver is merely offline.
-      if (codeOf(error) === 'timeout' && !remote.hasLeft()) {
+      if (errorCode(error) === 'timeout' && !remote.hasLeft()) {
         return undefined
       }
 
@@ -269,7 +269,7 @@ export class Upload {
 
 /** A receiver that has lost its access is unreachable too, but is not worth waiting for. */
 function isOutage(error: unknown): boolean {
-  return codeOf(error) === 'peer-unreachable' && (error as WaypostError).cause !== 'revoked'
+  return errorCode(error) === 'peer-unreachable' && (error as WaypostError).cause !== 'revoked'
 }
 
 function isRefusedAsStranger(error: unknown): boolean {
