@@ -141,7 +141,9 @@ export async function decompressAndCheck(
   return validate(message.value)
 }
 
-/** A sender's messages are decompressed one at a time, which bounds the memory that it can claim. */
+/**
+ * A sender's messages are decompressed one at a time, which bounds the memory that it can claim.
+ */
 function decompressInPlace(
   message: CompressedMessage,
   body: Uint8Array,

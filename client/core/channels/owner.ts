@@ -28,7 +28,11 @@ export interface Mailable {
 export interface ChannelOwner extends EveryOwner, Partial<RoomOnly & ClientOnly & PrivateOnly> {}
 
 /** Calls the owner's `send`, and records that the application is active. */
-export type Transmit = (bytes: Uint8Array, options: OwnerSendOptions, mailable?: Mailable) => Promise<Via>
+export type Transmit = (
+  bytes: Uint8Array,
+  options: OwnerSendOptions,
+  mailable?: Mailable,
+) => Promise<Via>
 
 interface EveryOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */

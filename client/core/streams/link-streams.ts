@@ -101,7 +101,7 @@ export class LinkStreams {
     this.#runner.dispatch({ kind: 'message', message })
   }
 
-  // ---- ending streams -----------------------------------------------------------------------------
+  // ---- ending streams ---------------------------------------------------------------------------
 
   /**
    * Ends the streams of a room. Resolves when the peer has been notified and has received all
@@ -173,7 +173,7 @@ export class LinkStreams {
     return Promise.race([this.#lastSending, this.#nextDeparture.promise])
   }
 
-  // ---- running the machine ------------------------------------------------------------------------
+  // ---- running the machine ----------------------------------------------------------------------
 
   #add(id: number, label: string): PeerStream {
     const stream = new PeerStream(id, this.#peer, label, this.#port)
