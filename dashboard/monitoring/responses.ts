@@ -1,9 +1,9 @@
 // The response types of the /network/ routes. The edge serves this dashboard itself, so the two are
 // always on the same version.
 
-import type { Ban } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
+import type { Ban } from '../admin/blacklist/requests.ts'
 import type { KnownPeer } from './known-peers.ts'
 
 export type { HistoryPoint } from '../../protocol/monitoring/health.ts'

@@ -185,7 +185,7 @@ it('round-trips every kind of message, and never throws for truncated or modifie
 it("still requires approval of a proposal in a room, even if the edge claims the proposer's key as its own", async () => {
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
-  const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }
+  const member = { self: cy, ledger, dispatch: (input: unknown) => given.push(input) }
   const approvals = new ApprovalRequests(member as never)
   approvals.addHandle({ addCleanup: (cleanup) => cleanup }, () => false)
   await Promise.resolve()

@@ -30,7 +30,7 @@ export const KEY_EXCHANGE: Resources = [
 ]
 
 export const ROOM_OUTBOX: Resources = [
-  '#unsettled',
+  '#unsettledSends',
   '#awaitingEdgeCount',
   '#offlineSends',
   '#ackDeadlines',

@@ -5,6 +5,9 @@ import { type RequestFailure, type Result, requestJson } from '../../edge/reques
 import { shortId } from '../../format.ts'
 import { announce } from '../../ui/announce.ts'
 
+// Other parts of the dashboard may not import the feature's protocol, so they get this type here.
+export type { Ban } from '../../../protocol/admin/blacklist/machine.ts'
+
 interface BanRequest {
   readonly network: string
   readonly id: string
