@@ -193,6 +193,16 @@ async function logIn(
       throw new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
     }
 
+    // An offline start must not let in a user whom the handler has refused.
+    if (error instanceof WaypostError && error.code === 'not-allowed') {
+      lastUser.forget(lastUserId)
+    }
+
+    // An offline start must not let in a user whom the handler has refused.
+    if (error instanceof WaypostError && error.code === 'not-allowed') {
+      lastUser.forget(lastUserId)
+    }
+
     if (!allowsOfflineStart(error) || lastUserId === undefined) {
       throw error
     }
@@ -217,7 +227,8 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
 
     // Forget the user if their login has ended. If their identity was only replaced, they are still
     // logged in, and other tabs may already have connected again and stored them as the last user.
-    if (error?.code === 'signed-out' && error.reason !== 'identity-replaced') {
+    const isSignedOut = error?.code === 'signed-out' && error.reason !== 'identity-replaced'
+    if (isSignedOut || error?.code === 'not-allowed') {
       lastUser.forget(session.userId)
     }
   })

@@ -1,8 +1,9 @@
 // A page whose components use the hooks of the optional features, for tests in Chromium. Each
 // component prints what its hooks return.
 
-import { createElement as h, StrictMode, useEffect, useState } from 'react'
+import { createElement as h, StrictMode, useEffect, useMemo, useState } from 'react'
 import { createRoot } from 'react-dom/client'
+import * as Y from 'yjs'
 import type { Attachment } from '../../client/attachments.ts'
 import type { Waypost } from '../../client/index.ts'
 import { mail } from '../../client/mail/index.ts'
@@ -145,10 +146,11 @@ export const shown = new Set<string>()
 function Member({ edge, name }: Props) {
   const [waypost, { error }] = hooks.useWaypost(edge, { auth: '/login' })
   const [, room] = hooks.useRoom(waypost, 'acme/board')
+  const doc = useMemo(() => new Y.Doc(), [])
   const [, board] = hooks.useDocument(
     waypost,
     name ?? { room: 'acme/board' },
-    name ? {} : { password: 'secret' },
+    name ? { doc } : { password: 'secret' },
   )
 
   const describe = (status: hooks.HandleStatus) => status.error?.code ?? status.state

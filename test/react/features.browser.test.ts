@@ -266,7 +266,12 @@ describe('a component', () => {
     const { page, render, shows } = await open(closed.url)
 
     let isSuspended = false
+    let isOffline = false
     await page.route('**/login', async (route) => {
+      if (isOffline) {
+        return route.abort()
+      }
+
       const body = route.request().postData()
       const headers = { 'Content-Type': 'application/json' }
       const response = await server.auth({ method: 'POST', headers, body })
@@ -296,6 +301,15 @@ describe('a component', () => {
     isSuspended = true
     await server.backend.revoke(userId)
     await shows('not-allowed')
+
+    // A laptop that wakes up is offline at first, and an offline start must not undo the refusal.
+    isOffline = true
+    await page.evaluate('app.shown.clear()')
+    await Promise.all([page.waitForEvent('requestfailed'), returnTo(page)])
+    await page.waitForTimeout(1_000)
+    expect(await page.evaluate('[...app.shown]')).toEqual([])
+
+    isOffline = false
     isSuspended = false
     await showsOnReturn('editor, room: connected, board: connected write')
 
