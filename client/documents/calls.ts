@@ -187,11 +187,11 @@ export async function undeleteDocument(
   })
 }
 
-export async function openMailHistory<Content = unknown>(
+export async function openMailHistory<Content, Input>(
   waypost: Waypost,
   name: string,
   options: MailHistoryOptions<Content>,
-): Promise<MailHistory<Content>> {
+): Promise<MailHistory<Content, Input>> {
   checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
 
   const host = getFeatureHost(waypost, 'documents')

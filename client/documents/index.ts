@@ -25,7 +25,7 @@ import type {
   SharedDocument,
 } from './api.ts'
 import { openWhileConnecting } from './early-opening.ts'
-import type { MailHistory, MailHistoryOptions } from './history/api.ts'
+import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
 import { loadCalls, preloadCalls, waitWithin } from './load.ts'
 
 export type {
@@ -52,6 +52,7 @@ export type {
   MailHistoryEvents,
   MailHistoryOptions,
   OutgoingContent,
+  SchemaInput,
 } from './history/api.ts'
 export { hostMap } from './host-map.ts'
 
@@ -220,11 +221,20 @@ export async function undeleteDocument(
  * history.on('change', () => console.log(history.messages))
  * await history.send('Lunch?', { to: { userId: 'bob' } })
  */
-export async function openMailHistory<Content = unknown, Name extends ChannelName = never>(
+export async function openMailHistory<
+  Content = unknown,
+  Name extends ChannelName = never,
+  Validator = unknown,
+>(
   waypost: Waypost,
   name: NameArgument<Name>,
-  options: MailHistoryOptions<DeclaredMessage<Name, Content>> = {},
-): Promise<MailHistory<DeclaredMessage<Name, Content>>> {
+  options: MailHistoryOptions<DeclaredMessage<Name, Content>, Validator> = {},
+): Promise<
+  MailHistory<
+    DeclaredMessage<Name, Content>,
+    SchemaInput<Validator, DeclaredMessage<Name, Content>>
+  >
+> {
   const { result: calls, remaining } = await waitWithin('openMailHistory', options, loadCalls)
   return calls.openMailHistory(waypost, name, remaining)
 }

@@ -17,7 +17,7 @@ const NO_MESSAGES: never[] = []
  * const lines = useConversation(history, 'bob').map(({ content }) => content)
  */
 export function useConversation<Content>(
-  history: MailHistory<Content> | undefined,
+  history: Pick<MailHistory<Content>, 'conversation' | 'markRead' | 'on'> | undefined,
   userId: string | undefined,
 ): readonly HistoryMessage<Content>[] {
   const messages = useSelected(userId === undefined ? undefined : history, {

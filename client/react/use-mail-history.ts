@@ -4,7 +4,7 @@
 // type `Content`. `DeclaredMessage` chooses between the two.
 
 import type { ChannelName, DeclaredMessage, NameArgument, Waypost } from '../core/index.ts'
-import type { MailHistory, MailHistoryOptions } from '../documents/index.ts'
+import type { MailHistory, MailHistoryOptions, SchemaInput } from '../documents/index.ts'
 import type { HandleKind } from './handle-kind.ts'
 import type { HandleStatus, Pending } from './types.ts'
 import { loadDocuments } from './use-documents.ts'
@@ -37,15 +37,25 @@ const historyKind: HandleKind<
  * const [history, { unread }] = useMailHistory<string>(waypost, 'dm')
  * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
  */
-export function useMailHistory<Content = unknown, Name extends ChannelName = never>(
+export function useMailHistory<
+  Content = unknown,
+  Name extends ChannelName = never,
+  Validator = unknown,
+>(
   waypost: Pending<Waypost>,
   name: NameArgument<Name> | null | undefined,
-  options?: MailHistoryOptions<DeclaredMessage<Name, Content>>,
+  options?: MailHistoryOptions<DeclaredMessage<Name, Content>, Validator>,
 ): [
-  MailHistory<DeclaredMessage<Name, Content>> | undefined,
+  (
+    | MailHistory<
+        DeclaredMessage<Name, Content>,
+        SchemaInput<Validator, DeclaredMessage<Name, Content>>
+      >
+    | undefined
+  ),
   HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages' | 'unread'>>,
 ] {
   // `historyKind` serves all channels, so its messages are `unknown`. The cast restores their type.
-  type Result = ReturnType<typeof useMailHistory<Content, Name>>
+  type Result = ReturnType<typeof useMailHistory<Content, Name, Validator>>
   return useHandle(historyKind, waypost, name, options) as Result
 }

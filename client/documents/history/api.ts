@@ -5,13 +5,22 @@ import type { Attachment } from '../../attachments/index.ts'
 import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
 
 /** The options of `openMailHistory()`. */
-export interface MailHistoryOptions<Content> extends CallOptions {
+export interface MailHistoryOptions<Content, Validator = unknown> extends CallOptions {
   /**
    * The channel's schema. Stored messages that do not match it are listed only in `invalid`, and
    * `send()` rejects with a `TypeError` for such content.
    */
-  readonly schema?: Schema<Content>
+  readonly schema?: Schema<Content> & Validator
 }
+
+/** The type that a schema takes, or `Otherwise` if it declares none. */
+export type SchemaInput<Validator, Otherwise> = Validator extends {
+  readonly '~standard': { readonly types?: { readonly input: infer Input } | undefined }
+}
+  ? unknown extends Input
+    ? Otherwise
+    : Input
+  : Otherwise
 
 /** The content that `history.send()` takes. Where it has an `Attachment`, you can pass a file. */
 export type OutgoingContent<Content> = Content extends Attachment
@@ -58,8 +67,12 @@ export interface MailHistoryEvents {
   change(): void
 }
 
-/** A mail channel whose messages are kept, and are the same on all of the user's devices. */
-export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | 'error'> {
+/**
+ * A mail channel whose messages are kept, and are the same on all of the user's devices. `send()`
+ * takes `Input`, which differs from `Content` if the schema transforms it or has defaults.
+ */
+export interface MailHistory<Content = unknown, Input = Content>
+  extends Pick<Handle, 'state' | 'error'> {
   /** The messages of all conversations, oldest first. Each change produces a new array. */
   readonly messages: readonly HistoryMessage<Content>[]
   /**
@@ -97,7 +110,7 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    * await history.send('Lunch!', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
    */
   send(
-    content: OutgoingContent<Content>,
+    content: OutgoingContent<Input>,
     options: {
       readonly to: { readonly userId: string } | readonly { readonly userId: string }[]
       readonly ttlMs?: number
