@@ -39,7 +39,8 @@ export function isAttachment(value: unknown): value is Attachment {
   const { name, type, size, id, key, hash, document, room } = (value ?? {}) as Partial<Attachment>
   const isText = (field: unknown) => typeof field === 'string'
 
-  const hasRequiredFields = [name, type, id, key, hash].every(isText) && Number.isInteger(size)
+  const hasValidSize = Number.isInteger(size) && (size as number) >= 0
+  const hasRequiredFields = [name, type, id, key, hash].every(isText) && hasValidSize
   const hasValidOwner = [document, room].every((field) => field === undefined || isText(field))
   return hasRequiredFields && hasValidOwner
 }

@@ -12,6 +12,7 @@
 // CORRECTION_MAX_MS.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type Alarm, nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
@@ -145,7 +146,7 @@ export class EdgeClock {
     } catch (error) {
       // The edge's `infoError` records the error, and the last known correction still applies.
       if (isTemporaryError(error)) {
-        this.#scheduleRetry()
+        this.#scheduleRetry((error as WaypostError).retryAfterMs)
       }
     }
 
@@ -170,7 +171,7 @@ export class EdgeClock {
     return info?.dateMs
   }
 
-  #scheduleRetry(): void {
+  #scheduleRetry(retryAfterMs = 0): void {
     if (this.#closed.aborted) {
       return
     }
@@ -179,7 +180,7 @@ export class EdgeClock {
     this.#failedRequests += 1
 
     this.#retryAlarm?.cancel()
-    this.#retryAlarm = setAlarm(nowMs() + delayMs, async () => {
+    this.#retryAlarm = setAlarm(nowMs() + Math.max(delayMs, retryAfterMs), async () => {
       if (await this.#measureSkew()) {
         this.#setClock()
       }

@@ -121,6 +121,15 @@ it('does not repeat a request that was refused for good', async () => {
   expect(device.requestInfo).toHaveBeenCalledOnce()
 })
 
+it('waits as long as the edge has asked it to', async () => {
+  const device = createDevice()
+  device.error = new WaypostError('quota', 'the quota is used up', { retryAfterMs: HOUR_MS })
+  await device.clock.ready()
+
+  await vi.advanceTimersByTimeAsync(HOUR_MS + MINUTE_MS)
+  expect(device.requestInfo).toHaveBeenCalledTimes(2)
+})
+
 it.each(['waiting to retry', 'requesting'])('leaves no timer if closed while %s', async (phase) => {
   const device = createDevice()
   device.error = UNREACHABLE
