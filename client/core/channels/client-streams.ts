@@ -45,8 +45,8 @@ export class ClientStreams {
    */
   readonly #endedMachines = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads
-  /** One for each member whose grace period is running (see `onDeparted`). */
-  readonly #graceTimers = new Set<ReturnType<typeof setTimeout>>()
+  /** The grace periods that are running, by link and room (see `onDeparted`). */
+  readonly #graceTimers = new Map<PeerLink, Map<string, ReturnType<typeof setTimeout>>>()
 
   constructor(client: StreamsClient) {
     this.#client = client
@@ -110,11 +110,16 @@ export class ClientStreams {
       return
     }
 
+    const timers = this.#graceTimers.get(link) ?? new Map<string, ReturnType<typeof setTimeout>>()
+    this.#graceTimers.set(link, timers)
+
     const timer = setTimeout(() => {
-      this.#graceTimers.delete(timer)
+      timers.delete(room)
       this.#withdrawUnlessBack(link, room)
     }, DEPARTED_GRACE_MS)
-    this.#graceTimers.add(timer)
+
+    clearTimeout(timers.get(room))
+    timers.set(room, timer)
   }
 
   #withdrawUnlessBack(link: PeerLink, room: string): void {
@@ -131,6 +136,12 @@ export class ClientStreams {
   linkEnded(link: PeerLink): void {
     const machine = this.#streamsByLink.get(link)?.failAndDetach()
     this.#streamsByLink.delete(link)
+
+    for (const timer of this.#graceTimers.get(link)?.values() ?? []) {
+      clearTimeout(timer)
+    }
+
+    this.#graceTimers.delete(link)
 
     // We keep the numbering only for a *visible* link, one that the application may use. The others
     // serve only features.
@@ -178,10 +189,6 @@ export class ClientStreams {
     }
 
     this.#streamsByLink.clear()
-
-    for (const timer of this.#graceTimers) {
-      clearTimeout(timer)
-    }
   }
 
   #ensureStreams(link: PeerLink): LinkStreams {

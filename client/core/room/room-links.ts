@@ -43,7 +43,7 @@ export function updateLinks(client: LinkingClient, room: LinkedRoom, event: Room
     case 'logEntry':
       // A member can lose its access after it has left, while messages still wait for its return.
       if (event.entry.kind === 'revocation') {
-        links.all.get(event.entry.connectionId)?.withdraw(connection.name)
+        links.findByEndpoint(event.entry)?.withdraw(connection.name)
       }
       return
 

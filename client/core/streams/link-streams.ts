@@ -70,8 +70,7 @@ export class LinkStreams {
         // reload.
         if (this.#open.get(stream.id) === stream) {
           this.#open.delete(stream.id)
-          this.#draining.add(stream)
-          void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
+          this.#keepWhileInFlight(stream)
         }
       },
     }
@@ -179,6 +178,14 @@ export class LinkStreams {
     const stream = new PeerStream(id, this.#peer, label, this.#port)
     this.#open.set(id, stream)
     return stream
+  }
+
+  /** Keeping every stream would let a peer that acknowledges nothing fill our memory. */
+  #keepWhileInFlight(stream: PeerStream): void {
+    if (this.#machine.isInFlight(stream.id)) {
+      this.#draining.add(stream)
+      void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
+    }
   }
 
   #send(sendId: number, message: Uint8Array): void {

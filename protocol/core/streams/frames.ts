@@ -47,7 +47,7 @@ const FRAME = t.union(
     /** The sender does not accept the stream. */
     refuse: { stream, reason: t.code(STREAM_REFUSAL) },
     data: { stream, bytes: t.sized(t.rest) },
-    /** A `data` frame whose bytes the sender has overwritten with zeros. It acts like `reset`. */
+    /** The stream is lost. Any bytes are zeros, which have overwritten those of a `data` frame. */
     erased: { stream, bytes: t.sized(t.rest) },
     /** The receiver may send this many more bytes of data. */
     window: { stream, moreBytes: t.u32 },

@@ -33,8 +33,8 @@ export type StreamsInput =
   /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
   /**
-   * The peer must get no more data of these streams, which may have ended already. This aborts
-   * them, and erases their data from the messages that the link may still send or resend.
+   * The peer must get no more data of these streams, which may have ended already. This ends
+   * them as lost, and erases their data from the messages that the link may still send or resend.
    */
   | { readonly kind: 'withdraw'; readonly streams: ReadonlySet<number> }
   | { readonly kind: 'wake' }

@@ -13,6 +13,7 @@ interface InFlightMessage {
 
 /** What has become of the messages that contain one stream's frames. */
 interface Progress {
+  readonly streamId: number
   inFlightCount: number
   acknowledgedAtMs: number
 }
@@ -54,6 +55,7 @@ export class InFlightMessages {
 
   #ensureProgress(stream: Stream): Progress {
     const progress = this.#progress.get(stream) ?? {
+      streamId: stream.id,
       inFlightCount: 0,
       acknowledgedAtMs: NEVER_ACKNOWLEDGED,
     }
@@ -91,6 +93,11 @@ export class InFlightMessages {
       progress.inFlightCount--
       progress.acknowledgedAtMs = nowMs
     }
+  }
+
+  hasStream(id: number): boolean {
+    const messages = [...this.#bySendId.values()]
+    return messages.some(({ senders }) => senders.some(({ streamId }) => streamId === id))
   }
 
   eraseData(streamIds: ReadonlySet<number>): void {

@@ -39,7 +39,7 @@ import { InFlightMessages } from './in-flight-messages.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
 import { ANY_INSTANCE, PeerInstance } from './peer-instance.ts'
-import { type Stream, UNSPECIFIED_CODE } from './stream.ts'
+import type { Stream } from './stream.ts'
 import { StreamTable } from './stream-table.ts'
 
 export type { StreamFailure, StreamsEffect, StreamsInput } from './host-interface.ts'
@@ -87,6 +87,11 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   isOpen(streamId: number): boolean {
     return this.#streams.get(streamId) !== undefined
+  }
+
+  /** True if the link may still send or resend what we have written to the stream. */
+  isInFlight(streamId: number): boolean {
+    return this.#inFlight.hasStream(streamId)
   }
 
   isFull(streamId: number): boolean {
@@ -285,10 +290,12 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#forgetIfFinished(stream)
 
       case 'reset':
-        return this.#receiveReset(stream, frame.code)
+        stream.closeReceiving()
+        this.#fail(stream.id, 'receiving', { why: 'reset', code: frame.code })
+        return this.#forgetIfFinished(stream)
 
       case 'erased':
-        return this.#receiveReset(stream, UNSPECIFIED_CODE)
+        return this.#failAsLost(stream)
 
       case 'stop':
         stream.closeSending()
@@ -326,12 +333,6 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  #receiveReset(stream: Stream, code: number): void {
-    stream.closeReceiving()
-    this.#fail(stream.id, 'receiving', { why: 'reset', code })
-    this.#forgetIfFinished(stream)
-  }
-
   #receiveData(stream: Stream, view: Uint8Array): void {
     if (view.length > stream.peerCreditBytes) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
@@ -356,9 +357,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     for (const stream of this.#streams.values()) {
       if (streamIds.has(stream.id)) {
-        stream.abort()
+        stream.withdraw()
         this.#builder.queue(stream)
-        this.#forgetIfFinished(stream)
       }
     }
   }
@@ -489,7 +489,6 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 function isForEndedHalf({ kind }: StreamFrame, stream: Stream): boolean {
   switch (kind) {
     case 'data':
-    case 'erased':
     case 'end':
     case 'reset':
       return stream.receiving === 'done'

@@ -12,7 +12,7 @@
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
-import { KIB } from '../base/units.ts'
+import { KIB, NO_BYTES } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import type { StreamFrame } from './frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
@@ -39,7 +39,7 @@ const WRITE_OVERHEAD_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
 /** The code of a `reset` or `stop` frame that the application did not ask for. */
-export const UNSPECIFIED_CODE = 0
+const UNSPECIFIED_CODE = 0
 
 type SendingState = 'open' | 'ending' | 'unconfirmed' | 'done'
 
@@ -50,6 +50,7 @@ interface DueFrames {
   reset?: { readonly code: number }
   stop?: { readonly code: number }
   window?: true
+  erased?: true
 }
 
 /** The number of bytes by which a link's stream windows can still grow in total. */
@@ -262,8 +263,8 @@ export class Stream {
   }
 
   /**
-   * Aborts both halves, because the peer has exceeded its credit or lost its access. Unlike
-   * `reset`, it notifies the peer even if our `end` has already been sent.
+   * Aborts both halves, because the peer has sent more than its credit. Unlike `reset`, it
+   * notifies the peer even if our `end` has already been sent.
    */
   abort(): void {
     if (this.#sending !== 'done') {
@@ -272,6 +273,13 @@ export class Stream {
 
     this.closeSending()
     this.stop(UNSPECIFIED_CODE)
+  }
+
+  /** Ends both halves, and tells the peer only that the stream is lost. */
+  withdraw(): void {
+    this.closeSending()
+    this.closeReceiving()
+    this.#due = { erased: true }
   }
 
   /** True if at least half of the window is free to be granted again. */
@@ -329,7 +337,7 @@ export class Stream {
   /** Returns the control frames that are due, and counts them as sent. */
   takeControlFrames(): StreamFrame[] {
     const stream = this.id
-    const { open, accept, reset, stop, window } = this.#due
+    const { open, accept, reset, stop, window, erased } = this.#due
     const frames: StreamFrame[] = []
     this.#due = {}
 
@@ -356,6 +364,10 @@ export class Stream {
 
     if (window) {
       frames.push({ kind: 'window', stream, moreBytes: this.#grantCredit() })
+    }
+
+    if (erased) {
+      frames.push({ kind: 'erased', stream, bytes: NO_BYTES })
     }
 
     return frames

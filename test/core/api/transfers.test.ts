@@ -343,6 +343,23 @@ describe('a file that an outage interrupts', () => {
     expect([isIntact(), pair.incoming, vi.getTimerCount()]).toEqual([true, [], 0])
   })
 
+  it.each(['ada', 'bob'] as const)(
+    'continues after %s has withdrawn its stream from a link that lives on',
+    async (side) => {
+      const pair = new Pair()
+      const sending = pair.send(4_000_000)
+      const receiving = drain((await pair.offer()).stream())
+      await pass(50)
+
+      pair.state = 'reconnecting'
+      pair[side].withdraw(['room'], new WaypostError('peer-unreachable', 'the peer is away'))
+      pair.state = 'up'
+      await pass(5_000)
+
+      expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
+    },
+  )
+
   it('succeeds at the sender if only the confirmation was lost', async () => {
     const { pair, outcomesAfter, isIntact } = await interrupt({ fraction: 1 })
     expect((await outcomesAfter('reconnecting', 1_000))[0]).toBe('pending')

@@ -255,3 +255,30 @@ it('opens no stream to a member that has left while the code for streams was loa
   expect(transmitted.includes(SECRET)).toBe(false)
   expect(errors).toMatchObject([{ code: 'peer-unreachable' }])
 })
+
+it("withdraws nothing if a member gets a removed device revoked under Eve's session", async () => {
+  const laptop = await team.device('mallory').open()
+  const phone = await team.device('mallory', 'phone').open()
+  const removedPeer = team.sdk.getClient(laptop.waypost).parts.identity.bytes
+  const laptopId = await laptop.run((waypost) => team.sdk.getUsers(waypost).deviceId())
+  await join(laptop, 'vault')
+  await join(phone, 'vault')
+
+  isStalled = true
+  const errors = await startCalls(() => [sendTo(vault, SECRET)])
+
+  // On its next join, Mallory's modified client tells the edge that it awaits this endpoint.
+  const { session } = team.sdk.getClient(eve.waypost).parts.identity
+  const room = team.sdk.getClient(phone.waypost).rooms.views.get('vault')
+  const forged = { peer: removedPeer, session, credentials: new Uint8Array() }
+  Object.assign(room?.connection.machine.roster ?? {}, { missing: () => [forged] })
+  phone.device.goOffline()
+  phone.device.goOnline()
+  await team.advance(5 * SECOND)
+  await phone.run((waypost) => team.sdk.removeDevice(waypost, laptopId))
+  await team.advance(10 * SECOND)
+
+  isStalled = false
+  await team.until(() => errors.length > 0)
+  expect(errors).toEqual([undefined])
+})

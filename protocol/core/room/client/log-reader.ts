@@ -12,6 +12,7 @@
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
 import { toBase64url } from '../../base/encoding.ts'
+import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
 import type { LeftReason } from '../../wire/frame-registry.ts'
 import type { Frame, FrameOf, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
 import { type Departure, type KnownMember, Roster, type RosterChange } from './roster.ts'
@@ -28,8 +29,11 @@ export type LogEntry = { readonly position: number } & (
    * it had given up waiting for us or has restarted.
    */
   | { readonly kind: 'ownJoin' }
-  /** Someone who is not in the room, but may hold its key, has lost access. */
-  | { readonly kind: 'revocation'; readonly connectionId: string }
+  /**
+   * Someone who is not in the room, but may hold its key, has lost access. A member may have
+   * named this endpoint to the edge, so the connection id counts only together with the peer id.
+   */
+  | { readonly kind: 'revocation'; readonly id: PeerId; readonly connectionId: string }
 )
 
 /** How the log on a new socket relates to what we have read before. */
@@ -211,9 +215,9 @@ export class LogReader {
 
       // Someone outside the room has lost access. If we still expect it back, it departs now.
       case 'revoked': {
-        const connectionId = toBase64url(frame.session)
-        const event = toLogEvent({ kind: 'revocation', position, connectionId })
-        return [event, ...this.roster.revokeMissing(frame)]
+        const endpoint = { id: peerIdText(frame.peer), connectionId: toBase64url(frame.session) }
+        const event = toLogEvent({ kind: 'revocation', position, ...endpoint })
+        return [event, ...this.roster.revokeMissing(endpoint)]
       }
 
       // Another member has appended a frame.

@@ -287,9 +287,9 @@ export class Roster {
     return [...this.#missing]
   }
 
-  revokeMissing({ peer, session }: Pick<RosterMember, 'peer' | 'session'>): RosterChange[] {
+  revokeMissing({ id, connectionId }: Pick<KnownMember, 'id' | 'connectionId'>): RosterChange[] {
     return this.missing()
-      .filter((member) => equalBytes(member.peer, peer) && equalBytes(member.session, session))
+      .filter((member) => member.id === id && member.connectionId === connectionId)
       .map((member) => this.#depart(member, 'revoked'))
   }
 

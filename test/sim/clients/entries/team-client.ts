@@ -3,6 +3,7 @@
 
 export * as Y from 'yjs'
 export { attachments } from '../../../../client/attachments.ts'
+export { getClient } from '../../../../client/core/client.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
 export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
