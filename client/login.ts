@@ -198,11 +198,6 @@ async function logIn(
       lastUser.forget(lastUserId)
     }
 
-    // An offline start must not let in a user whom the handler has refused.
-    if (error instanceof WaypostError && error.code === 'not-allowed') {
-      lastUser.forget(lastUserId)
-    }
-
     if (!allowsOfflineStart(error) || lastUserId === undefined) {
       throw error
     }

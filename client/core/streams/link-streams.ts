@@ -189,8 +189,12 @@ export class LinkStreams {
     }
 
     this.#open.delete(stream.id)
-    this.#draining.add(stream)
-    void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
+
+    // Keeping every stream would let a peer that acknowledges nothing fill our memory.
+    if (this.#machine.isInFlight(stream.id)) {
+      this.#draining.add(stream)
+      void Promise.resolve(this.#lastSending).then(() => this.#draining.delete(stream))
+    }
   }
 
   #send(sendId: number, message: Uint8Array): void {
