@@ -43,11 +43,13 @@ import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
+import { tryDecodeSignal } from '../../protocol/core/wire/signal-frames.ts'
 import { type Decoders, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
   'protocol/core/wire/frames.ts': { frame: roundTrip(decode, encode), tryDecode },
   'protocol/core/wire/client-frames.ts': { tryDecode: tryDecodeClientFrame },
+  'protocol/core/wire/signal-frames.ts': { tryDecodeSignal },
   'protocol/core/wire/batch.ts': { splitFrames },
   'protocol/core/wire/feature-message.ts': { tryDecodeFeatureMessage },
   'protocol/core/base/cbor.ts': {

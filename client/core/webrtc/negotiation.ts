@@ -20,8 +20,8 @@ import type {
 } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
-import { encode, tryDecode } from '../../../protocol/core/wire/client-frames.ts'
 import type { FrameOf } from '../../../protocol/core/wire/frames.ts'
+import { encodeSignal, tryDecodeSignal } from '../../../protocol/core/wire/signal-frames.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
@@ -143,7 +143,7 @@ export class Negotiation {
   }
 
   #receiveFrame(payload: Uint8Array): void {
-    const frame = tryDecode(payload)
+    const frame = tryDecodeSignal(payload)
 
     switch (frame?.kind) {
       case 'offer':
@@ -152,8 +152,8 @@ export class Negotiation {
       case 'candidates':
       case 'decline':
         return this.dispatch({ kind: 'signal', frame })
-      default:
-        return this.#link.dropped(frame === undefined ? 'malformed' : 'unexpected')
+      case undefined:
+        return this.#link.dropped('malformed')
     }
   }
 
@@ -163,7 +163,7 @@ export class Negotiation {
     if (!this.#wouldDecline) {
       if (!this.#options.connector.accepts(offer.sdp)) {
         return this.#link.sendSignal(
-          encode({ kind: 'decline', connection: offer.connection, reason: 'no-webrtc' }),
+          encodeSignal({ kind: 'decline', connection: offer.connection, reason: 'no-webrtc' }),
         )
       }
 
@@ -243,7 +243,7 @@ export class Negotiation {
           this.#profiles.beginAttempt()
         }
 
-        return this.#link.sendSignal(encode(effect.frame))
+        return this.#link.sendSignal(encodeSignal(effect.frame))
       }
 
       case 'opened':

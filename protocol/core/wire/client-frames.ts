@@ -1,5 +1,6 @@
 // Encodes and decodes the frames that a client uses once its socket is open, which is all of them
-// except `join`. frame-registry.ts assigns their type numbers, and WIRE.md has an example of each.
+// except `join` and those of signal-frames.ts. frame-registry.ts assigns their type numbers, and
+// WIRE.md has an example of each.
 //
 // Most frames pass between a client and a room. There, a member's *address* is the number by which
 // frames name it, and a *position* is the number of an entry in the room's *log* of joins, leaves
@@ -12,7 +13,6 @@ import { NO_BYTES } from '../base/units.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import {
   ADDRESS_AT,
-  DECLINE,
   FRAME,
   LANE,
   type Lane,
@@ -100,7 +100,6 @@ const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 const forwarded = { address: t.u32, payload: t.rest }
 /** A client picks this number for a request, and recognizes the answer by it. */
 const requestId = t.u32
-const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
 /**
  * The room's first frame on a new socket: its limits, and the member's place in its log. The log
@@ -192,12 +191,6 @@ export const CLIENT_LAYOUTS = {
   linkDatagram: { data: t.rest },
   linkPing: { token: requestId },
   linkPong: { token: requestId },
-
-  // WebRTC signalling. `connection` names the RTCPeerConnection, and `round` counts its offers.
-  offer: sessionDescription,
-  answer: sessionDescription,
-  candidates: { connection: t.u32, candidates: t.list(t.sized(t.text)) },
-  decline: { connection: t.u32, reason: t.code(DECLINE) },
 }
 
 const FRAMES = t.union(CLIENT_LAYOUTS, { numbers: FRAME })
