@@ -7,6 +7,7 @@ import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { encodeInPieces, relayInPlace } from '../../../protocol/core/wire/client-frames.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, tryDecode } from '../../../protocol/core/wire/frames.ts'
+import { SIGNAL_LAYOUTS, type SignalFrame } from '../../../protocol/core/wire/signal-frames.ts'
 import { cases } from '../../support/cases.ts'
 import { anyFrame, bytes, FRAMES, frameLike, KINDS, u32 } from './arbitrary.ts'
 import { toHex } from './notation.ts'
@@ -221,10 +222,12 @@ describe('decode', () => {
 })
 
 describe('zero-copy encoding', () => {
+  const isSignal = (frame: Frame): frame is SignalFrame => frame.kind in SIGNAL_LAYOUTS
+
   it('encodeInPieces produces the same bytes as encode, without copying the fragment of a linkData frame', () => {
     fc.assert(
       fc.property(anyFrame, (frame) => {
-        if (frame.kind === 'join') {
+        if (frame.kind === 'join' || isSignal(frame)) {
           return // Only a link sends frames in pieces.
         }
 
