@@ -41,35 +41,24 @@ export class UnloggedUpdates {
     }
 
     const nowMs = ports.time.nowMs()
-    if (!this.#admit(update, source, nowMs)) {
+    const isFromPeerOrTab = source !== 'live'
+    const isFromOwnTab = isFromPeerOrTab && isOtherTabs(source)
+
+    // Adopting an update uses up our storage budget, so adoptions have a daily allowance.
+    if (isFromPeerOrTab && this.#options.isOffline()) {
+      // Offline, edits have no other way to reach us, so the allowance does not apply. This call
+      // adopts the overdue ones free of charge. Our next append would charge for them.
+      appendSchedule.adoptOverdue(nowMs)
+    } else if (!isFromOwnTab && !appendSchedule.canAfford(update, nowMs)) {
       return ports.onDropped('over-window')
     }
 
     // Yjs repeats all earlier deletions in a peer's reply, so many updates bring nothing new.
     const { mayBeNew } = binding.applyOne(update, source)
+
+    // We check for damage again, because applying this very update may have caused it.
     if (mayBeNew && membership.isWriter && !binding.isDamaged) {
       this.#options.addPending(update, appendSchedule.chooseAdoptionTime(nowMs))
     }
-  }
-
-  /**
-   * We may have to adopt any update that we apply, which uses up our storage budget. Adoptions
-   * therefore have a daily allowance. Returns false if this update would exceed it.
-   */
-  #admit(update: Uint8Array, source: 'live' | SyncPeer, nowMs: number): boolean {
-    const { appendSchedule } = this.#options
-    if (source === 'live') {
-      return appendSchedule.canAfford(update, nowMs)
-    }
-
-    // While we are offline, edits can reach us only through peers, so the allowance does not apply.
-    // We adopt the overdue ones now, because they would count towards it at our next append.
-    if (this.#options.isOffline()) {
-      appendSchedule.adoptOverdue(nowMs)
-      return true
-    }
-
-    const isFromOwnTab = isOtherTabs(source)
-    return isFromOwnTab || appendSchedule.canAfford(update, nowMs)
   }
 }

@@ -19,7 +19,7 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
-import { isReplayListFull } from '../../protocol/mail/crypto/prekeys.ts'
+import { isReplayListFull } from '../../protocol/mail/crypto/replay-list.ts'
 import type { DeviceReplacedFrame } from '../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import {

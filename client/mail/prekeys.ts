@@ -8,15 +8,9 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import {
-  deriveKeyPair,
-  type Published as GeneratedPrekeys,
-  isReplayListFull,
-  makePrekeys,
-  type Prekeys,
-  replenish,
-  type SignedPrekey,
-} from '../../protocol/mail/crypto/prekeys.ts'
+import { deriveKeyPair, type Published as GeneratedPrekeys, rotatePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
+import { isReplayListFull } from '../../protocol/mail/crypto/replay-list.ts'
+import type { Prekeys, SignedPrekey } from '../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_CLOCK_SKEW_MS,
   MAIL_ONE_TIME_PREKEYS_MAX,
@@ -156,7 +150,7 @@ export class PrekeyPublisher {
   /** Generates a signed prekey and a full batch of one-time prekeys. */
   async #rotateSignedPrekey(): Promise<Upload> {
     const { suite, me, prekeys, dateMs } = this.#state
-    const generated = await makePrekeys(suite, me, dateMs(), prekeys)
+    const generated = await rotatePrekeys(suite, me, dateMs(), prekeys)
 
     return this.#storeSecrets(generated, MAIL_ONE_TIME_PREKEYS_MAX)
   }

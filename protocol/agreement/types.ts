@@ -9,8 +9,8 @@ export interface SignedProposal {
   /** The hash of `bytes`, as base64url. */
   readonly id: string
   /**
-   * The id of the agreement, which is the id of the `founding` proposal that created it. That
-   * proposal itself has a hash of the room's name here.
+   * The id of the agreement, which is the id of the `founding` proposal that created it. A
+   * `founding` proposal cannot contain its own id, so it has a hash of the room's name instead.
    */
   readonly agreement: string
   readonly proposer: string
@@ -28,9 +28,9 @@ export interface SignedProposal {
    * - the application's keys: bytes, which are still CBOR-encoded
    */
   readonly value: unknown
-  /** Only in a list of members: those who vote. If it is empty, they all do. */
+  /** Only for the keys `founding` and `members`: the members who vote. If empty, they all do. */
   readonly validators?: readonly string[]
-  /** Only in a list of members: `devices[i]` names the device from which validator `i` votes. */
+  /** Only for `founding` and `members`: `devices[i]` is the device that validator `i` votes on. */
   readonly devices?: readonly string[]
   /** The whole encoded proposal, including the signature. */
   readonly bytes: Uint8Array
@@ -49,7 +49,7 @@ export const EDGE_ROUND = 0
 /** The signed part of a vote. */
 export interface Ballot {
   readonly phase: Phase
-  /** The position in the log that is being voted on. */
+  /** The number of the decision that is being voted on. */
   readonly number: number
   /** The attempt at this decision. Each round has another leader. */
   readonly round: number
@@ -57,14 +57,15 @@ export interface Ballot {
   readonly proposal: string
 }
 
-export interface Signed {
+/** One member's signature of a ballot. */
+export interface VoteSignature {
   /** The peer id that the public key in `keyAndSignature` hashes to. */
   readonly signer: string
   /** The signer's public key, followed by its signature. */
   readonly keyAndSignature: Uint8Array
 }
 
-export interface Vote extends Ballot, Signed {
+export interface Vote extends Ballot, VoteSignature {
   readonly kind: 'vote'
 }
 
@@ -75,7 +76,8 @@ export interface Vote extends Ballot, Signed {
 export interface Certificate extends Pick<Ballot, 'phase' | 'number' | 'round'> {
   readonly kind: 'certificate'
   readonly proposal: SignedProposal
-  readonly votes: readonly Signed[]
+  /** All of them sign the same ballot, which the fields above describe. */
+  readonly votes: readonly VoteSignature[]
 }
 
 /** A validator's report of where it stands, from which a leader chooses what to offer. */
@@ -89,26 +91,48 @@ export interface Status {
   readonly approved: readonly string[]
 }
 
+/** Makes a proposal known to its recipient. */
+interface ProposalMessage {
+  readonly kind: 'proposal'
+  readonly proposal: SignedProposal
+}
+
+/** Requests the decisions that the sender lacks. */
+interface SyncRequest {
+  readonly kind: 'sync'
+  /** The number of the first decision to send. */
+  readonly number: number
+  /** If true, the edge may leave out decisions that later ones have replaced. */
+  readonly acceptsCheckpoint: boolean
+}
+
+/** Ends the edge's response to `sync`. It is also a peer's response to an outdated status. */
+interface Head {
+  readonly kind: 'head'
+  /** The number of the decision in progress. */
+  readonly number: number
+  /** True if the edge stores no more decisions. */
+  readonly isFull: boolean
+}
+
+/**
+ * Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge
+ * cannot forge it.
+ */
+interface Answer {
+  readonly kind: 'answer'
+  readonly proposalId: string
+  readonly isApproved: boolean
+}
+
 export type Message =
   | Vote
   | Certificate
   | Status
-  | { readonly kind: 'proposal'; readonly proposal: SignedProposal }
-  /**
-   * Requests everything from this decision number onwards. With `acceptsCheckpoint`, the edge may
-   * leave out decisions that later ones have replaced.
-   */
-  | { readonly kind: 'sync'; readonly number: number; readonly acceptsCheckpoint: boolean }
-  /**
-   * Carries the number of the decision in progress. It ends the edge's response to `sync`, and is a
-   * peer's response to an outdated status. `isFull` means that the edge stores no more decisions.
-   */
-  | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
-  /**
-   * Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge
-   * cannot forge it.
-   */
-  | { readonly kind: 'answer'; readonly proposalId: string; readonly isApproved: boolean }
+  | ProposalMessage
+  | SyncRequest
+  | Head
+  | Answer
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

@@ -16,7 +16,7 @@ import {
 import { Epoch } from '../../protocol/agreement/epoch.ts'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
 import { VALIDATORS_MAX } from '../../protocol/agreement/limits.ts'
-import type { Message, Signed } from '../../protocol/agreement/types.ts'
+import type { Message, VoteSignature } from '../../protocol/agreement/types.ts'
 import { Random } from '../sim/random.ts'
 import {
   certify,
@@ -151,7 +151,7 @@ it('round-trips every kind of message, and never throws for truncated or modifie
   const offer = await certify(epoch, { ...COMMIT, phase: 'offer' }, proposal, [ada])
   const messages: Message[] = [
     { kind: 'proposal', proposal },
-    { kind: 'vote', ...COMMIT, proposal: proposal.id, ...(valid.votes[0] as Signed) },
+    { kind: 'vote', ...COMMIT, proposal: proposal.id, ...(valid.votes[0] as VoteSignature) },
     offer,
     { kind: 'status', number: 1, round: 2, approved: [proposal.id] },
     { kind: 'sync', number: 3, acceptsCheckpoint: false },

@@ -216,7 +216,7 @@ it.each([
       queue.settle(next)
     }
 
-    expectReleased(queue, ['#flows', '#positions', '#unacknowledgedBytes'])
+    expectReleased(queue, ['#flows', '#positions', '#unacknowledgedCosts'])
   },
 )
 

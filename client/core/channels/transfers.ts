@@ -60,7 +60,7 @@ export async function openStream(
     throw new TypeError('open: `to` is missing; a stream goes to one peer')
   }
 
-  const endpoint = findRecipient(owner, options.to)
+  const endpoint = findPermittedRecipient(owner, options.to)
   const stream = await openWithHeader(owner, endpoint, { channel }, options)
   // The share is the part of the bandwidth that the stream draws on.
   stream.share = options.share ?? 'bulk'
@@ -85,7 +85,7 @@ export function notConnectedError(options: { readonly cause?: unknown } = {}): W
 }
 
 /** Returns the endpoint to which a transfer goes. Throws if there is none, or we may not send. */
-export function findRecipient(owner: TransferOwner, to: To): Endpoint {
+export function findPermittedRecipient(owner: TransferOwner, to: To): Endpoint {
   owner.assertMaySend(to)
 
   try {
@@ -110,34 +110,25 @@ export async function openWithHeader(
   owner.assertMaySend(endpoint)
   checkSignal(limits.signal)
 
-  const isFile = offer !== undefined
-  const header = isFile ? [owner.room, channel, offer] : [owner.room, channel]
+  const header = encodeHeader(owner.room, channel, offer)
 
-  // Only a file's metadata can fail to encode, so that is how an error names the value.
-  const bytes = encodeCbor(header, 'file')
-  if (LENGTH_BYTES + bytes.length > HEADER_BYTES_MAX) {
-    throw new WaypostError('too-large', "the file's name and metadata are too long", {
-      hint: `Together with the names of the room and the channel, they must fit into ${HEADER_BYTES_MAX} bytes.`,
-    })
-  }
-
+  // This may have to load the code for streams. Meanwhile, the peer can leave or lose its access.
   const stream = await owner.openStream(endpoint)
-  stream.bindToRoom(owner.room, { isFile })
-  abortUnlessRecipient(owner, endpoint, stream)
+  stream.bindToRoom(owner.room, { isFile: offer !== undefined })
+  abortIfRecipientChanged(owner, endpoint, stream)
   stream.applyCallLimits(limits)
 
-  const length = Uint8Array.of(bytes.length >> 8, bytes.length & 0xff)
   const writer = stream.writable.getWriter()
-  await writer.write(concat([length, bytes]))
+  await writer.write(header)
   writer.releaseLock()
 
   return stream
 }
 
-/** Throws if the endpoint has left or lost its access while the code for streams was loading. */
-function abortUnlessRecipient(owner: TransferOwner, endpoint: Endpoint, stream: PeerStream): void {
+/** Aborts the stream and throws if the endpoint has left, reconnected or lost its access. */
+function abortIfRecipientChanged(owner: TransferOwner, endpoint: Endpoint, stream: PeerStream): void {
   try {
-    if (findRecipient(owner, endpoint).connectionId !== endpoint.connectionId) {
+    if (findPermittedRecipient(owner, endpoint).connectionId !== endpoint.connectionId) {
       throw notConnectedError()
     }
   } catch (error) {
@@ -167,6 +158,22 @@ export async function receiveStream(
   }
 
   return { room, channel, stream, ...(await readOffer(offer)) }
+}
+
+/** Returns the header with its length in front. Throws if it is too long. */
+function encodeHeader(room: string, channel: string, offer: object | undefined): Uint8Array {
+  const fields = offer === undefined ? [room, channel] : [room, channel, offer]
+
+  // Errors call the value 'file', because only a file's metadata can fail to encode.
+  const bytes = encodeCbor(fields, 'file')
+  if (LENGTH_BYTES + bytes.length > HEADER_BYTES_MAX) {
+    throw new WaypostError('too-large', "the file's name and metadata are too long", {
+      hint: `Together with the names of the room and the channel, they must fit into ${HEADER_BYTES_MAX} bytes.`,
+    })
+  }
+
+  const length = Uint8Array.of(bytes.length >> 8, bytes.length & 0xff)
+  return concat([length, bytes])
 }
 
 /** Resolves to the header's CBOR. The stream's `readable` then begins after the header. */

@@ -16,7 +16,7 @@ import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto
 import type { Epoch } from '../epoch.ts'
 import type { Ledger } from '../ledger.ts'
 import { isSorted } from '../peer-order.ts'
-import type { Ballot, Certificate, Message, Signed, SignedProposal } from '../types.ts'
+import type { Ballot, Certificate, Message, VoteSignature, SignedProposal } from '../types.ts'
 import {
   type Draft,
   decodeProposal,
@@ -108,7 +108,7 @@ export async function signBallot(
 async function areSignaturesValid(
   crypto: Crypto,
   bytes: Uint8Array,
-  votes: readonly Signed[],
+  votes: readonly VoteSignature[],
 ): Promise<boolean> {
   for (const { keyAndSignature } of votes) {
     if (!(await verify(crypto, keyAndSignature, VOTE_CONTEXT, bytes))) {
@@ -123,7 +123,7 @@ async function areValidatorVotes(
   crypto: Crypto,
   epoch: Epoch,
   ballot: Ballot,
-  votes: readonly Signed[],
+  votes: readonly VoteSignature[],
 ): Promise<boolean> {
   // Only a round's leader may sign an offer, and it sends that inside a certificate.
   if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer))) {

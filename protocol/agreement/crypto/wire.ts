@@ -17,7 +17,7 @@ import { listedMembers } from '../epoch.ts'
 import { isMemberListKey } from '../keys.ts'
 import { OPEN_PROPOSALS_MAX, VALIDATORS_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import { comparePeers, isSorted } from '../peer-order.ts'
-import type { Ballot, Certificate, Message, Signed, SignedProposal } from '../types.ts'
+import type { Ballot, Certificate, Message, VoteSignature, SignedProposal } from '../types.ts'
 import { encodeValue, toProposalValue } from '../values.ts'
 
 const VERSION = 1
@@ -204,7 +204,7 @@ export async function proposalWithIds(
   return { ...parsed, id: toBase64url(digest), proposer: signer }
 }
 
-async function withSignerId(hash: Hash, keyAndSignature: Uint8Array): Promise<Signed> {
+async function withSignerId(hash: Hash, keyAndSignature: Uint8Array): Promise<VoteSignature> {
   const publicKey = keyAndSignature.subarray(0, SIZES.signaturePublicKey)
   return { signer: peerIdText(await derivePeerId(hash, publicKey)), keyAndSignature }
 }

@@ -1,12 +1,11 @@
 // When this client forwards between other peers, their encrypted packets (*records*) wait in this
 // queue. It divides both our bandwidth and our memory equally among the senders.
 //
-// This is self-clocked fair queueing. Each sender has a *position*, which advances by the size of
-// each record that we forward for it. The next record to go is the one after which its sender's
-// position would be lowest.
-//
-// Positions belong to senders, not to queued records. Otherwise the records that wait for a slow
-// receiver would keep their old, low positions, and a new sender would wait behind all of them.
+// This is self-clocked fair queueing. A record's *cost* is its size plus a fixed overhead, and each
+// sender has a *position*. We serve the sender for which position plus the cost of its next record
+// is lowest. Its position then becomes that sum, or the highest position so far if that is greater.
+// A new sender also starts at the highest position. Thus nobody saves up credit by being idle, or
+// by waiting for a slow receiver.
 //
 // When a receiver's buffer is full, the sender with the longest backlog loses its newest records.
 // An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the
@@ -14,7 +13,7 @@
 
 import { KIB, MIB } from '../../core/base/units.ts'
 
-/** Maximum size of the records that wait for one receiver. */
+/** Maximum cost of the records that wait for one receiver. */
 const WAITING_BYTES_MAX = MIB
 /**
  * Once this many forwarded bytes await a receiver's acknowledgement, further records stay in this
@@ -43,18 +42,15 @@ export class ForwardingQueue<Item extends Forwarded> {
   /** The position of each sender that has records waiting. */
   readonly #positions = new Map<string, number>()
   /** For each receiver, the cost of the records that have left the queue but are not settled. */
-  readonly #unacknowledgedBytes = new Map<string, number>()
-  /**
-   * The highest position that any sender has reached. A new sender starts at this position, and one
-   * that is served catches up with it, so a sender cannot save up credit by being idle.
-   */
-  #clock = 0
+  readonly #unacknowledgedCosts = new Map<string, number>()
+  /** The highest position that any sender has reached. */
+  #highestPosition = 0
 
   get isEmpty(): boolean {
     return this.#flows.size === 0
   }
 
-  /** Adds a record. Returns false if this record or others had to be dropped. */
+  /** Adds a record. Returns false if any record for its receiver had to be dropped, whoever sent it. */
   push(record: Item): boolean {
     const { from, to } = record
     const existing = this.#flowsTo(to).find((flow) => flow.from === from)
@@ -65,13 +61,13 @@ export class ForwardingQueue<Item extends Forwarded> {
     this.#flows.add(flow)
 
     if (!this.#positions.has(from)) {
-      this.#positions.set(from, this.#clock)
+      this.#positions.set(from, this.#highestPosition)
     }
 
     const mustDrop = this.#isOverfull(to)
     while (this.#isOverfull(to)) {
       const longest = this.#flowsTo(to).reduce((a, b) => (b.cost > a.cost ? b : a))
-      this.#remove(longest, longest.records.length - 1)
+      this.#takeRecord(longest, longest.records.length - 1)
     }
 
     return !mustDrop
@@ -88,24 +84,24 @@ export class ForwardingQueue<Item extends Forwarded> {
     }
 
     // Advance the sender, and move the flow behind the others.
-    this.#clock = Math.max(this.#clock, this.#nextPosition(next))
-    this.#positions.set(next.from, this.#clock)
+    this.#highestPosition = Math.max(this.#highestPosition, this.#nextPosition(next))
+    this.#positions.set(next.from, this.#highestPosition)
     this.#flows.delete(next)
     this.#flows.add(next)
 
-    const record = this.#remove(next, 0)
-    addToTotal(this.#unacknowledgedBytes, record.to, recordCost(record))
+    const record = this.#takeRecord(next, 0)
+    addToTotal(this.#unacknowledgedCosts, record.to, recordCost(record))
     return record
   }
 
   settle(record: Item): void {
-    addToTotal(this.#unacknowledgedBytes, record.to, -recordCost(record))
+    addToTotal(this.#unacknowledgedCosts, record.to, -recordCost(record))
   }
 
   /** Returns the flow to serve next, or undefined if no receiver is ready. */
   #chooseFlow(hasBandwidth: (to: string) => boolean): Flow<Item> | undefined {
     const isReady = (to: string) =>
-      (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
+      (this.#unacknowledgedCosts.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
 
     // Each sender competes with the first of its flows whose receiver is ready.
     const ready = new Map<string, Flow<Item>>()
@@ -131,11 +127,12 @@ export class ForwardingQueue<Item extends Forwarded> {
   }
 
   #isOverfull(receiver: string): boolean {
-    const waitingBytes = this.#flowsTo(receiver).reduce((sum, { cost }) => sum + cost, 0)
-    return waitingBytes > WAITING_BYTES_MAX
+    const waitingCost = this.#flowsTo(receiver).reduce((sum, { cost }) => sum + cost, 0)
+    return waitingCost > WAITING_BYTES_MAX
   }
 
-  #remove(flow: Flow<Item>, index: number): Item {
+  /** Removes a record. Also forgets its flow and its sender's position, if it was their last. */
+  #takeRecord(flow: Flow<Item>, index: number): Item {
     const [record] = flow.records.splice(index, 1) as [Item]
     flow.cost -= recordCost(record)
 
@@ -152,8 +149,8 @@ export class ForwardingQueue<Item extends Forwarded> {
   }
 }
 
-function addToTotal(totals: Map<string, number>, key: string, bytes: number): void {
-  const total = (totals.get(key) ?? 0) + bytes
+function addToTotal(totals: Map<string, number>, key: string, cost: number): void {
+  const total = (totals.get(key) ?? 0) + cost
   if (total === 0) {
     totals.delete(key)
   } else {

@@ -22,7 +22,7 @@ const NEVER_ACKNOWLEDGED = Number.NEGATIVE_INFINITY
 
 export class InFlightMessages {
   /** When the peer last acknowledged any message. */
-  #acknowledgedAtMs = NEVER_ACKNOWLEDGED
+  #anyAcknowledgedAtMs = NEVER_ACKNOWLEDGED
   readonly #progress = new WeakMap<Stream, Progress>()
   readonly #bySendId = new Map<number, InFlightMessage>()
   #bytes = 0
@@ -50,7 +50,7 @@ export class InFlightMessages {
   progressAtMs(stream: Stream): number {
     const { inFlightCount, acknowledgedAtMs } = this.#ensureProgress(stream)
     const isWaiting = stream.canSend || stream.isOpening || inFlightCount > 0
-    return isWaiting ? this.#acknowledgedAtMs : acknowledgedAtMs
+    return isWaiting ? this.#anyAcknowledgedAtMs : acknowledgedAtMs
   }
 
   #ensureProgress(stream: Stream): Progress {
@@ -87,7 +87,7 @@ export class InFlightMessages {
 
     this.#bySendId.delete(sendId)
     this.#bytes -= message.bytes.length
-    this.#acknowledgedAtMs = nowMs
+    this.#anyAcknowledgedAtMs = nowMs
 
     for (const progress of message.senders) {
       progress.inFlightCount--
@@ -100,6 +100,7 @@ export class InFlightMessages {
     return messages.some(({ senders }) => senders.some(({ streamId }) => streamId === id))
   }
 
+  /** Overwrites these streams' data in place, in the messages that the link still holds. */
   eraseData(streamIds: ReadonlySet<number>): void {
     for (const { bytes } of this.#bySendId.values()) {
       eraseData(bytes, streamIds)

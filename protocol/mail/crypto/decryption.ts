@@ -31,7 +31,8 @@ import {
 import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
-import { eraseOneTimePrekey, forgetOldPrekeys, type Prekeys } from './prekeys.ts'
+import { eraseOneTimePrekey, forgetOldPrekeys } from './prekeys.ts'
+import type { Prekeys } from './stored-prekeys.ts'
 import { closeChain, computeTag, deriveTurnKeys, receivingKey } from './ratchet.ts'
 import { addToReplayList, hasUsedReplayListShare, isInReplayList } from './replay-list.ts'
 import {

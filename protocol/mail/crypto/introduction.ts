@@ -22,13 +22,9 @@ import {
 } from './envelope.ts'
 import { deriveAddressKey, deriveIntroductionKey, introductionPsk } from './first-message-keys.ts'
 import { isZero } from './layout.ts'
-import {
-  deriveKeyPair,
-  findOneTime,
-  needsOneTimePrekey,
-  type Prekeys,
-  type SignedPrekey,
-} from './prekeys.ts'
+import { deriveKeyPair, findOneTime } from './prekeys.ts'
+import { needsOneTimePrekey } from './replay-list.ts'
+import type { Prekeys, SignedPrekey } from './stored-prekeys.ts'
 import { type AcceptedSession, acceptSession } from './session-start.ts'
 
 /** The result of steps 1 and 2. */

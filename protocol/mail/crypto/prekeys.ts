@@ -7,7 +7,6 @@
 // since 1970.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Signer } from '../../core/identity/keys.ts'
@@ -17,59 +16,14 @@ import {
   MAIL_ONE_TIME_PREKEYS_MAX,
   MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
-  MAIL_REPLAY_LIST_MAX,
   MAIL_SIGNED_PREKEYS_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { copiedBytes, ONE_TIME_ID_BYTES, shortList, toHour } from './layout.ts'
+import { ONE_TIME_ID_BYTES, toHour } from './layout.ts'
 import { buildTree, hashLeaf } from './merkle-tree.ts'
 import { encodeSignedFields, toSignedMessage, writeOneTime } from './prekey-publication.ts'
-
-const VERSION = 1
-const SEED_CODEC = copiedBytes(SIZES.kemSeed)
-export const SESSION_PREFIX_BYTES = 10
-export const SENDER_PREFIX_BYTES = 6
-/** The `endHour` of a signed prekey that a flood has closed (see `makeRoomInReplayList`). */
-const CLOSED_HOUR = 0
-
-const SIGNED_PREKEY = t.record({
-  seed: SEED_CODEC,
-  madeHour: t.u32,
-  /** Senders may start sessions with the key until this hour. */
-  endHour: t.u32,
-  eraseHour: t.u32,
-})
-
-const ONE_TIME_PREKEY = t.record({
-  id: copiedBytes(ONE_TIME_ID_BYTES),
-  seed: SEED_CODEC,
-  eraseHour: t.u32,
-})
-
-/** The first bytes of a session's id, and of its sender's id. */
-const REPLAY_ENTRY = t.record({
-  sessionPrefix: copiedBytes(SESSION_PREFIX_BYTES),
-  senderPrefix: copiedBytes(SENDER_PREFIX_BYTES),
-  eraseHour: t.u32,
-})
-
-/**
- * An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its
- * `eraseHour`, when no message can need it any more.
- */
-export const PREKEYS = t.prefixed(
-  VERSION,
-  t.record({
-    /** The newest prekey comes first, here and in `oneTime`. */
-    signed: shortList(SIGNED_PREKEY),
-    oneTime: shortList(ONE_TIME_PREKEY),
-    /** The sessions that began without a one-time prekey (see replay-list.ts). */
-    replayList: shortList(REPLAY_ENTRY),
-  }),
-)
-export type Prekeys = t.Infer<typeof PREKEYS>
-export type SignedPrekey = t.Infer<typeof SIGNED_PREKEY>
-type OneTimePrekey = t.Infer<typeof ONE_TIME_PREKEY>
+import { makeRoomInReplayList } from './replay-list.ts'
+import { NO_PREKEYS, type OneTimePrekey, type Prekeys } from './stored-prekeys.ts'
 
 export interface Published {
   /** The public part, to be sent to the edge. */
@@ -78,7 +32,6 @@ export interface Published {
   readonly prekeys: Prekeys
 }
 
-export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], replayList: [] }
 /**
  * Once senders have stopped choosing a prekey, because it has expired or been replaced, a first
  * message that was encrypted to it may still be resent or arrive late for this long.
@@ -89,7 +42,7 @@ const LATE_MESSAGE_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) 
  * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained
  * while messages for them can still arrive. This also makes room in a full replay list.
  */
-export async function makePrekeys(
+export async function rotatePrekeys(
   suite: Suite,
   owner: Signer,
   nowMs: number,
@@ -101,12 +54,11 @@ export async function makePrekeys(
   const seed = suite.random(SIZES.kemSeed)
   const newest = { seed, madeHour, endHour, eraseHour: endHour + LATE_MESSAGE_HOURS }
 
-  const retained = makeRoomInReplayList(forgetOldPrekeys(previous, nowMs))
-  const retired = retire(retained, madeHour)
-  const signedPrekeys = [newest, ...retired.signed].slice(0, MAIL_SIGNED_PREKEYS_RETAINED_MAX)
-  const rotated = { ...retired, signed: signedPrekeys }
+  const unexpired = forgetOldPrekeys(previous, nowMs)
+  const older = retire(makeRoomInReplayList(unexpired), madeHour)
+  const signed = [newest, ...older.signed].slice(0, MAIL_SIGNED_PREKEYS_RETAINED_MAX)
 
-  return buildPublication(suite, owner, rotated, count)
+  return buildPublication(suite, owner, { ...older, signed }, count)
 }
 
 /**
@@ -133,10 +85,10 @@ export async function replenish(
 async function buildPublication(
   suite: Suite,
   owner: Signer,
-  retained: Prekeys,
+  prekeys: Prekeys,
   count: number,
 ): Promise<Published> {
-  const newest = retained.signed[0]
+  const newest = prekeys.signed[0]
   if (newest === undefined) {
     throw new TypeError('there is no signed prekey to publish')
   }
@@ -168,52 +120,12 @@ async function buildPublication(
   )
   const oneTime = [
     ...generated.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
-    ...retained.oneTime,
+    ...prekeys.oneTime,
   ]
 
   return {
     publication: concat([signedFields, owner.key.publicKey, signature, ...parts]),
-    prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_PREKEYS_RETAINED_MAX) },
-  }
-}
-
-/** True if we could not detect the replay of a session that began with this prekey alone. */
-export function needsOneTimePrekey(prekeys: Prekeys, { endHour }: SignedPrekey): boolean {
-  return endHour === CLOSED_HOUR || isReplayListFull(prekeys)
-}
-
-/** While this is true, a new session needs a one-time prekey. Call `makePrekeys` to end that. */
-export function isReplayListFull({ replayList }: Prekeys): boolean {
-  return replayList.length >= MAIL_REPLAY_LIST_MAX
-}
-
-/**
- * Empties part of a full replay list, with which strangers could otherwise lock out new senders. We
- * *close* the signed prekey with the most entries: it starts no more sessions without a one-time
- * prekey, so we need its entries no longer. We must not erase it, because a flood would then
- * destroy all other first messages that are on their way.
- */
-function makeRoomInReplayList(prekeys: Prekeys): Prekeys {
-  if (!isReplayListFull(prekeys)) {
-    return prekeys
-  }
-
-  // An entry always has the same `eraseHour` as its signed prekey.
-  const entryCounts = new Map<number, number>()
-  for (const { eraseHour } of prekeys.replayList) {
-    entryCounts.set(eraseHour, (entryCounts.get(eraseHour) ?? 0) + 1)
-  }
-
-  const highestCount = Math.max(...entryCounts.values())
-  const isFlooded = ({ eraseHour }: { readonly eraseHour: number }) =>
-    entryCounts.get(eraseHour) === highestCount
-
-  return {
-    ...prekeys,
-    signed: prekeys.signed.map((prekey) =>
-      isFlooded(prekey) ? { ...prekey, endHour: CLOSED_HOUR } : prekey,
-    ),
-    replayList: prekeys.replayList.filter((entry) => !isFlooded(entry)),
+    prekeys: { ...prekeys, oneTime: oneTime.slice(0, MAIL_ONE_TIME_PREKEYS_RETAINED_MAX) },
   }
 }
 

@@ -9,7 +9,7 @@ import {
   type SplitPublication,
   splitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { makePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import { rotatePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 import { codeOf } from '../../support/clients.ts'
 import { type MailOwner, newOwner } from '../support/participants.ts'
 import { type Answer, ENDLESS } from './hostile-edge.ts'
@@ -84,7 +84,7 @@ describe('a sender that gets forged prekeys', () => {
   }
 
   const madeBy = async (owner: MailOwner, nowMs = Date.now()) => {
-    const { publication } = await makePrekeys(await openSuite(), owner, nowMs, undefined, 2)
+    const { publication } = await rotatePrekeys(await openSuite(), owner, nowMs, undefined, 2)
     return splitPublication(publication) as SplitPublication
   }
 

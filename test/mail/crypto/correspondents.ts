@@ -11,12 +11,8 @@ import {
   readBundle,
   splitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  makePrekeys,
-  NO_PREKEYS,
-  type Prekeys,
-  type Published,
-} from '../../../protocol/mail/crypto/prekeys.ts'
+import { rotatePrekeys, type Published } from '../../../protocol/mail/crypto/prekeys.ts'
+import { NO_PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import { needsBundle, seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
@@ -74,7 +70,7 @@ export class Correspondent {
   }
 
   async publishes(oneTime = 2, nowMs = NOW): Promise<void> {
-    this.gives(await makePrekeys(this.suite, this.identity, nowMs, this.prekeys, oneTime))
+    this.gives(await rotatePrekeys(this.suite, this.identity, nowMs, this.prekeys, oneTime))
   }
 
   gives({ publication, prekeys }: Published): void {

@@ -7,7 +7,8 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
 import { introductionPsk } from '../../../protocol/mail/crypto/first-message-keys.ts'
-import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
+import { rotatePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import { NO_PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import { seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
@@ -124,7 +125,7 @@ describe('an unknown sender', () => {
       ...suite.kem,
       keyPair: async (one: Uint8Array) => ({ ...(await suite.kem.keyPair(one)), publicKey }),
     }
-    mallory.gives(await makePrekeys({ ...suite, kem }, mallory.identity, NOW, NO_PREKEYS, 0))
+    mallory.gives(await rotatePrekeys({ ...suite, kem }, mallory.identity, NOW, NO_PREKEYS, 0))
     const envelope = await alice.writes(mallory, 'for mallory', { oneTime: false })
     expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })

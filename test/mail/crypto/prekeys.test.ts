@@ -15,12 +15,8 @@ import {
   splitPublication,
   verifyPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  forgetOldPrekeys,
-  makePrekeys,
-  NO_PREKEYS,
-  replenish,
-} from '../../../protocol/mail/crypto/prekeys.ts'
+import { forgetOldPrekeys, rotatePrekeys, replenish } from '../../../protocol/mail/crypto/prekeys.ts'
+import { NO_PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
@@ -74,13 +70,13 @@ describe('a prekey publication', () => {
   it('has a length that depends on its number of prekeys, up to 97,243 bytes', async () => {
     expect(bob.publication.length).toBe(HEAD_BYTES + 3 * ONE_TIME_BYTES)
     expect(PUBLICATION_BYTES_MAX).toBe(97_243)
-    const { publication } = await makePrekeys(suite, bob.identity, NOW)
+    const { publication } = await rotatePrekeys(suite, bob.identity, NOW)
     expect(publication.length).toBe(PUBLICATION_BYTES_MAX)
     expect(await judged(publication)).toEqual([undefined, 'bundle'])
   })
 
   it('does not need to contain one-time prekeys', async () => {
-    const { publication } = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 0)
+    const { publication } = await rotatePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 0)
     expect(await verifyPublication(suite, publication, bob.id, NOW)).toBeUndefined()
     expect((await readBundle(suite, publication, bob.id, NOW)).kind).toBe('bundle')
   })
@@ -147,7 +143,7 @@ describe('a prekey publication', () => {
       return bytes
     }
 
-    const { publication } = await makePrekeys(
+    const { publication } = await rotatePrekeys(
       { ...suite, random },
       bob.identity,
       NOW,
@@ -167,7 +163,7 @@ describe('a prekey publication', () => {
       id: bob.id,
       key: { ...mallory.identity.key, publicKey: bob.identity.key.publicKey },
     }
-    const { publication } = await makePrekeys(suite, signing, NOW, NO_PREKEYS, 1)
+    const { publication } = await rotatePrekeys(suite, signing, NOW, NO_PREKEYS, 1)
     expect(await judged(publication)).toEqual(['signature', 'signature'])
   })
 
@@ -198,7 +194,7 @@ describe('a prekey publication', () => {
       return copy
     }
 
-    const { publication } = await makePrekeys(suite, { id: bob.id, key }, NOW, NO_PREKEYS, 1)
+    const { publication } = await rotatePrekeys(suite, { id: bob.id, key }, NOW, NO_PREKEYS, 1)
     return longer(publication, 0)
   }
 
@@ -212,7 +208,7 @@ describe('a prekey publication', () => {
       },
     }
 
-    const { publication } = await makePrekeys({ ...suite, kem }, bob.identity, NOW, NO_PREKEYS, 1)
+    const { publication } = await rotatePrekeys({ ...suite, kem }, bob.identity, NOW, NO_PREKEYS, 1)
     expect(await judged(publication)).toEqual([undefined, 'not-a-key'])
   })
 })
@@ -298,7 +294,7 @@ describe('an owner of prekeys', () => {
   it('retains each prekey until no more messages encrypted to it can arrive', async () => {
     let prekeys = NO_PREKEYS
     for (let week = 0; week < 12; week++) {
-      ;({ prekeys } = await makePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
+      ;({ prekeys } = await rotatePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
     }
 
     // A prekey is replaced after a week. Senders may use it for another week, and their messages
@@ -312,7 +308,7 @@ describe('an owner of prekeys', () => {
   })
 
   it('retains all one-time prekeys that an edge may hand out during a long absence', async () => {
-    const first = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
+    const first = await rotatePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
     const { prekeys } = await replenish(suite, bob.identity, NOW + DAY, first.prekeys, 1)
 
     expect(forgetOldPrekeys(prekeys, NOW + 300 * DAY).oneTime).toHaveLength(2)
@@ -327,7 +323,7 @@ describe('an owner of prekeys', () => {
       ],
     }
 
-    const { prekeys } = await makePrekeys(suite, bob.identity, NOW + 7 * DAY, before, 0)
+    const { prekeys } = await rotatePrekeys(suite, bob.identity, NOW + 7 * DAY, before, 0)
 
     expect(prekeys.replayList[0]?.eraseHour).toBe(prekeys.signed[1]?.eraseHour)
   })
@@ -335,7 +331,7 @@ describe('an owner of prekeys', () => {
   it('retains only a limited number of prekeys if it publishes too often', async () => {
     let prekeys = NO_PREKEYS
     for (let time = 0; time < MAIL_SIGNED_PREKEYS_RETAINED_MAX + 2; time++) {
-      ;({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
+      ;({ prekeys } = await rotatePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
     }
 
     expect([prekeys.signed.length, prekeys.oneTime.length]).toEqual([
@@ -345,7 +341,7 @@ describe('an owner of prekeys', () => {
   })
 
   it('can publish more one-time prekeys without replacing its signed prekey', async () => {
-    const first = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
+    const first = await rotatePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
     const more = await replenish(suite, bob.identity, NOW + DAY, first.prekeys, 2)
     expect(more.prekeys.signed).toEqual(first.prekeys.signed)
     expect(more.prekeys.oneTime.length).toBe(3)
@@ -357,7 +353,7 @@ describe('an owner of prekeys', () => {
     await expect(
       replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys),
     ).rejects.toThrow(TypeError)
-    await expect(makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
+    await expect(rotatePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
   })
 
   it('restores stored prekeys, and refuses invalid ones', () => {

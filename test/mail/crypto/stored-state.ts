@@ -1,7 +1,7 @@
 // Converts prekeys and session records to and from the bytes that a host stores.
 
 import * as t from '../../../protocol/core/base/codec.ts'
-import { PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import { PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import { SESSION_RECORD, type SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 
 export const packPrekeys = (prekeys: Prekeys): Uint8Array => t.encode(PREKEYS, prekeys)

@@ -13,7 +13,7 @@ import { report } from '../../base/listeners.ts'
 import { checkDuration, checkOptions } from '../../base/options.ts'
 import { openSuite } from '../../identity/open-suite.ts'
 import { isList, sendToEach } from '../recipients.ts'
-import { checkSignal, findRecipient, type TransferOwner } from '../transfers.ts'
+import { checkSignal, findPermittedRecipient, type TransferOwner } from '../transfers.ts'
 import { PART_BYTES } from './offer.ts'
 import { readPart, type SendFileCall, Upload } from './upload.ts'
 
@@ -95,7 +95,7 @@ class FileSending {
 
   /** The caller has named this recipient, so its failure is an error, and not just a result. */
   async toOne(recipient: To): Promise<void> {
-    const endpoint = findRecipient(this.#owner, recipient)
+    const endpoint = findPermittedRecipient(this.#owner, recipient)
     this.#owner.assertMaySend(endpoint)
 
     const { error } = await this.#upload(await this.#prepare(), endpoint)

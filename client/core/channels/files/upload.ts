@@ -19,7 +19,7 @@ import type { RoomFileOptions } from '../../api.ts'
 import { nowMs } from '../../base/clock.ts'
 import type { Endpoint } from '../../base/endpoint.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
+import { checkSignal, findPermittedRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
 import {
   errorCode,
@@ -99,7 +99,7 @@ export class Upload {
 
   async #offerFirst(recipient: Endpoint): Promise<AcceptedOffer> {
     const { owner, options, ruledOutTabs } = this.#call
-    const endpoint = findRecipient(owner, recipient)
+    const endpoint = findPermittedRecipient(owner, recipient)
     const sent = await this.#sendOffer(endpoint, { isResumed: false, timeoutMs: options.timeoutMs })
 
     // None of the tabs that the peer has now can later be the receiver's reloaded page.

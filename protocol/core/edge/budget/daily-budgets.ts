@@ -6,6 +6,11 @@
 //   therefore shrink to a sustainable rate.
 // - A few payers must not use up the day for everyone. As the deployment's budget runs out, each
 //   payer's budget therefore shrinks, which stops the heavy ones and leaves the rest to light ones.
+//
+// Each reason gives a *factor* of at most 1. The storage factor applies only to bytes:
+//
+//   deployment's budget = DEPLOYMENT_BUDGET × scale × storage factor
+//   payer's budget      = PAYER_BUDGET      × scale × storage factor × payer factor
 
 import { type Amount, times } from './amount.ts'
 import {
@@ -25,52 +30,51 @@ export class DailyBudgets {
   readonly deployment: Amount
   /** What one payer may write today, as long as the deployment's budget is plentiful. */
   readonly fullPayerBudget: Amount
-  readonly #scale: number
+  readonly #payerFactorMin: number
 
   /** `earlierBytes` is what is still in storage from earlier days. */
   constructor(scale: number, earlierBytes: number) {
-    this.#scale = scale
     this.storageFactor = computeStorageFactor(earlierBytes / scale)
     this.deployment = this.#fitToStorage(times(DEPLOYMENT_BUDGET, scale))
     this.fullPayerBudget = this.#fitToStorage(times(PAYER_BUDGET, scale))
+
+    // Every payer keeps a small amount that does not grow with the deployment, so we cancel a scale
+    // above 1. Dividing by a smaller scale could raise the factor above 1.
+    this.#payerFactorMin = PAYER_SHARE_MIN / Math.max(1, scale)
   }
 
   /** Returns what one payer may write today, once all payers together have written `total`. */
   payerBudget(total: Amount): Amount {
-    const scarcity = this.#scarcityFactors(total)
+    const { rowsFactor, bytesFactor } = this.#payerFactors(total)
     const { rows, bytes } = this.fullPayerBudget
-    return { rows: rows * scarcity.rows, bytes: bytes * scarcity.bytes }
+    return { rows: rows * rowsFactor, bytes: bytes * bytesFactor }
   }
 
   /** Returns the fraction of its usual rows or bytes that a payer gets, whichever is smaller. */
   payerShare(total: Amount): number {
-    const scarcity = this.#scarcityFactors(total)
-    return Math.min(scarcity.rows, this.storageFactor * scarcity.bytes)
+    const { rowsFactor, bytesFactor } = this.#payerFactors(total)
+    return Math.min(rowsFactor, this.storageFactor * bytesFactor)
   }
 
   #fitToStorage({ rows, bytes }: Amount): Amount {
     return { rows, bytes: bytes * this.storageFactor }
   }
 
-  #scarcityFactors(total: Amount): { rows: number; bytes: number } {
+  #payerFactors(total: Amount): { rowsFactor: number; bytesFactor: number } {
     return {
-      rows: this.#scarcityFactor(total.rows / this.deployment.rows),
-      bytes: this.#scarcityFactor(total.bytes / this.deployment.bytes),
+      rowsFactor: this.#payerFactor(total.rows / this.deployment.rows),
+      bytesFactor: this.#payerFactor(total.bytes / this.deployment.bytes),
     }
   }
 
   /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
-  #scarcityFactor(usedFraction: number): number {
+  #payerFactor(usedFraction: number): number {
     // `headroom` is 1 until `SHRINK_THRESHOLD` is reached, and then falls to 0.
     const unusedFraction = Math.max(0, 1 - usedFraction)
     const headroom = Math.min(1, unusedFraction / (1 - SHRINK_THRESHOLD))
 
-    // Every payer keeps a small fixed amount. The budget that this factor multiplies has already
-    // been scaled up, so we divide by the scale to cancel that.
-    const factorMin = PAYER_SHARE_MIN / Math.max(1, this.#scale)
-
     // The square makes budgets fall quickly at first, so that more is left for light payers.
-    return Math.max(headroom ** 2, factorMin)
+    return Math.max(headroom ** 2, this.#payerFactorMin)
   }
 }
 

@@ -17,7 +17,7 @@ import type { KeyStore } from './key-store.ts'
 import { FORMER_MEMBERS_MAX } from './limits.ts'
 import type { MemberEntry, MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
-import type { OpenRequests } from './open-requests.ts'
+import type { DecryptRequests } from './decrypt-requests.ts'
 import type { MemberHash } from './types.ts'
 import type { WaitingFrames } from './waiting-frames.ts'
 
@@ -35,12 +35,12 @@ interface KeyFetcherOptions {
 
 export class KeyFetcher {
   readonly #options: KeyFetcherOptions
-  /** Hands out the keys for received frames that are waiting to be opened (decrypted). */
-  readonly #openRequests: OpenRequests
+  /** Hands out the keys for received frames that are waiting to be decrypted. */
+  readonly #decryptRequests: DecryptRequests
 
-  constructor(options: KeyFetcherOptions, openRequests: OpenRequests) {
+  constructor(options: KeyFetcherOptions, decryptRequests: DecryptRequests) {
     this.#options = options
-    this.#openRequests = openRequests
+    this.#decryptRequests = decryptRequests
   }
 
   get fetches(): Fetch[] {
@@ -105,19 +105,7 @@ export class KeyFetcher {
       emit({ kind: 'drop', reason: 'not-a-key' })
     }
 
-    this.#openRequests.retryAll(nowMs)
-
-    // `source` is the member that announced or used the key. We suspect a member of inventing keys
-    // once one of them has failed to come (open-requests.ts). A real key ends that suspicion.
-    const { source } = fetch.options
-    if (isAccepted && source !== undefined) {
-      this.#openRequests.clearSuspicion(source)
-    }
-
-    // Nobody can give a better answer than the source, so we give up on its frames that still wait.
-    if (from === source) {
-      this.#openRequests.failWaiting(source, wanted)
-    }
+    this.#decryptRequests.onKeyAnswer(from, fetch, isAccepted, nowMs)
   }
 
   #fetchesForKey(keyId: string): Fetch[] {
@@ -136,28 +124,11 @@ export class KeyFetcher {
 
   /** Checks the keys that a member has sent us, and stores them. Returns false if invalid. */
   #acceptGrant(from: MemberHash, grant: KeyGrant, fetch: Fetch, nowMs: number): boolean {
-    const { tag, selfHash, members, store, epochs } = this.#options
-    const { wanted, expectedFounders = [], position } = fetch.options
+    const { members, store, epochs } = this.#options
+    const { wanted, position } = fetch.options
 
-    // The grant omits the founders if our request has guessed them correctly.
-    const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
-
-    // Founders may have left since, so the list can be longer than the room. We refuse absurd ones.
-    const plausibleFoundersMax = 2 * members.size + FORMER_MEMBERS_MAX
-    if (founders.length > plausibleFoundersMax) {
-      return false
-    }
-
-    // The member that sent the secret must be listed as its holder, and we must be holders too.
-    // Otherwise that member's departure would not make us replace the key.
-    const chain = KeyChain.from(tag, { ...grant, founders })
-    if (!chain?.isHeldBy(from, grant.step) || !chain.isHeldBy(selfHash)) {
-      return false
-    }
-
-    // We may get later keys than the one that we named, but only of a chain that the room uses.
-    const hasWantedKey = chain.key(wanted) !== undefined
-    if (!hasWantedKey && !epochs.isCurrentOrAnnounced(chain, fetch)) {
+    const chain = this.#verifyGrant(from, grant, fetch)
+    if (chain === undefined) {
       return false
     }
 
@@ -176,5 +147,36 @@ export class KeyFetcher {
 
     epochs.onFetched(store.add(chain, nowMs), fetch, nowMs)
     return true
+  }
+
+  /** Returns the chain that the grant describes, or undefined if we must not use it. */
+  #verifyGrant(from: MemberHash, grant: KeyGrant, fetch: Fetch): KeyChain | undefined {
+    const { tag, selfHash, members, epochs } = this.#options
+    const { wanted, expectedFounders = [] } = fetch.options
+
+    // The grant omits the founders if our request has guessed them correctly.
+    const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
+
+    // Founders may have left since, so the list can be longer than the room. We refuse absurd ones.
+    const plausibleFoundersMax = 2 * members.size + FORMER_MEMBERS_MAX
+    if (founders.length > plausibleFoundersMax) {
+      return undefined
+    }
+
+    const chain = KeyChain.from(tag, { ...grant, founders })
+    if (chain === undefined) {
+      return undefined
+    }
+
+    // The member that sent the secret must be listed as its holder, and we must be holders too.
+    // Otherwise that member's departure would not make us replace the key.
+    if (!chain.isHeldBy(from, grant.step) || !chain.isHeldBy(selfHash)) {
+      return undefined
+    }
+
+    // The grant may begin after the key that we asked for. We then accept it only if the room uses
+    // its chain.
+    const hasWantedKey = chain.key(wanted) !== undefined
+    return hasWantedKey || epochs.isCurrentOrAnnounced(chain, fetch) ? chain : undefined
   }
 }

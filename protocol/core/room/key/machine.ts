@@ -32,7 +32,7 @@ import {
 } from './limits.ts'
 import { LogProgress } from './log-progress.ts'
 import { hashesInJoinOrder, type MemberEntry, MemberTable } from './members.ts'
-import { OpenRequests } from './open-requests.ts'
+import { DecryptRequests } from './decrypt-requests.ts'
 import { isAfter } from './position.ts'
 import { meetsSendingRule, SealRequests } from './seal-requests.ts'
 import type { LogPosition, MemberHash } from './types.ts'
@@ -50,7 +50,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #server: KeyServer
   readonly #fetcher: KeyFetcher
   /** These two find the key for each frame that we receive or send. */
-  readonly #openRequests: OpenRequests
+  readonly #decryptRequests: DecryptRequests
   readonly #sealRequests: SealRequests
   /** The received frames whose keys we lack. */
   readonly #waitingFrames: WaitingFrames
@@ -95,9 +95,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       emit: (effect: RoomKeyEffect) => this.#effects.push(effect),
     }
 
-    this.#openRequests = new OpenRequests(dependencies)
+    this.#decryptRequests = new DecryptRequests(dependencies)
     this.#sealRequests = new SealRequests(dependencies)
-    this.#fetcher = new KeyFetcher(dependencies, this.#openRequests)
+    this.#fetcher = new KeyFetcher(dependencies, this.#decryptRequests)
   }
 
   get #isConnected(): boolean {
@@ -181,7 +181,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#epochs.onOwnRecord(input.record, input.position, nowMs)
 
       case 'keyToOpen':
-        return this.#openRequests.add(input, nowMs)
+        return this.#decryptRequests.add(input, nowMs)
 
       case 'keyToSeal':
         return this.#sealRequests.add(input)
@@ -235,7 +235,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     if (isNew) {
       this.#store.admit(entry.hash)
-      this.#openRequests.retryAfterJoin(nowMs)
+      this.#decryptRequests.retryAfterJoin(nowMs)
     }
   }
 
@@ -292,7 +292,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     this.#epochs.onEntered(this.#epochContext(self, nowMs))
     this.#waitingFrames.restart(nowMs)
-    this.#openRequests.retryAll(nowMs)
+    this.#decryptRequests.retryAll(nowMs)
   }
 
   #onRecord(input: RecordInput, nowMs: number): void {
@@ -373,7 +373,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#measureDeviceSpeed()
     }
 
-    this.#openRequests.fail(this.#waitingFrames.takeExpired(slowdown, nowMs))
+    this.#decryptRequests.fail(this.#waitingFrames.takeExpired(slowdown, nowMs))
 
     // A key that is already on its way will probably open the waiting frames too.
     if (!this.#epochs.isExpectingKey) {

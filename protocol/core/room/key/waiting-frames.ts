@@ -1,5 +1,5 @@
 // Keeps the received frames that we cannot decrypt yet, and starts a *fetch* for each missing key:
-// an attempt to obtain it from other members (fetch.ts). open-requests.ts adds the frames, and
+// an attempt to obtain it from other members (fetch.ts). decrypt-requests.ts adds the frames, and
 // removes them when their key arrives.
 //
 // Few frames wait here. The caller decrypts a sender's reliable frames one at a time, and likewise
@@ -180,7 +180,7 @@ export class WaitingFrames {
         continue
       }
 
-      // If an earlier key of this sender never came (open-requests.ts), we ask only the sender.
+      // If an earlier key of this sender never came (decrypt-requests.ts), we ask only the sender.
       const mayAskOthers = member.unavailableKeyId === undefined
 
       // A member that joined after the frame was sent can have its key only if it is a presence

@@ -2,12 +2,13 @@
 // the frame, and gets the key, or the reason why there is none, in an `openWith` effect.
 //
 // If we have the key, we answer at once. Otherwise the frame goes to `WaitingFrames`, which fetches
-// its key from other members. key-fetcher.ts calls `retryAll` when a key has arrived.
+// its key from other members. key-fetcher.ts calls `onKeyAnswer` when one of them answers.
 //
 // Any member can name a key that does not exist. If a sender's key never comes, we record it as
 // that member's `unavailableKeyId`. While that is set, the sender is *suspect*: we ask only the
 // sender itself for its keys, until one of them turns out to be real.
 
+import type { Fetch } from './fetch.ts'
 import { NO_KEY } from './frames.ts'
 import type { RoomKeyEffect } from './host-interface.ts'
 import type { Epoch, KeyStore } from './key-store.ts'
@@ -16,7 +17,7 @@ import type { MemberTable } from './members.ts'
 import type { KeyFailure, MemberHash } from './types.ts'
 import type { WaitingFrame, WaitingFrames } from './waiting-frames.ts'
 
-interface OpenRequestsOptions {
+interface DecryptRequestsOptions {
   readonly members: MemberTable
   readonly store: KeyStore
   readonly log: LogProgress
@@ -27,10 +28,10 @@ interface OpenRequestsOptions {
   emit(effect: RoomKeyEffect): void
 }
 
-export class OpenRequests {
-  readonly #options: OpenRequestsOptions
+export class DecryptRequests {
+  readonly #options: DecryptRequestsOptions
 
-  constructor(options: OpenRequestsOptions) {
+  constructor(options: DecryptRequestsOptions) {
     this.#options = options
   }
 
@@ -126,18 +127,23 @@ export class OpenRequests {
 
   // ---- keys that do not come --------------------------------------------------------------------
 
-  /** Called when we have obtained a key that this member has used or announced. */
-  clearSuspicion(sender: MemberHash): void {
-    const member = this.#options.members.find(sender)
+  /** Called when a member has answered a fetch. If `isAccepted`, its keys are in the store. */
+  onKeyAnswer(from: MemberHash, fetch: Fetch, isAccepted: boolean, nowMs: number): void {
+    const { members, frames } = this.#options
+    this.retryAll(nowMs)
+
+    // `source` is the member that announced or used the key. A real key clears it of suspicion.
+    const { source, wanted } = fetch.options
+    const member = isAccepted && source !== undefined ? members.find(source) : undefined
     if (member !== undefined) {
       member.unavailableKeyId = undefined
     }
-  }
 
-  /** Gives up on those frames of a sender that are still waiting for this key. */
-  failWaiting(sender: MemberHash, keyId: string): void {
-    const { frames } = this.#options
-    this.fail(frames.removeWhere((frame) => frame.sender === sender && frame.keyId === keyId))
+    // `retryAll` has removed the frames that the answer helped. Nobody can give a better answer
+    // than the source, so we give up on its remaining frames for this key.
+    if (from === source) {
+      this.fail(frames.removeWhere((frame) => frame.sender === source && frame.keyId === wanted))
+    }
   }
 
   /** Reports the frames as unreadable, and makes their senders suspect. */
