@@ -8,7 +8,12 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import { deriveKeyPair, type Published as GeneratedPrekeys, rotatePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
+import {
+  deriveKeyPair,
+  type Published as GeneratedPrekeys,
+  replenish,
+  rotatePrekeys,
+} from '../../protocol/mail/crypto/prekeys.ts'
 import { isReplayListFull } from '../../protocol/mail/crypto/replay-list.ts'
 import type { Prekeys, SignedPrekey } from '../../protocol/mail/crypto/stored-prekeys.ts'
 import {

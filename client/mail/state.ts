@@ -15,10 +15,10 @@ import type { Signer } from '../../protocol/core/identity/keys.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { forgetOldPrekeys } from '../../protocol/mail/crypto/prekeys.ts'
-import { NO_PREKEYS, PREKEYS, type Prekeys } from '../../protocol/mail/crypto/stored-prekeys.ts'
 import type { SessionRecord } from '../../protocol/mail/crypto/session.ts'
 import { forgetOtherSessions, newSessionRecord } from '../../protocol/mail/crypto/session-record.ts'
 import { forgetOldKeys } from '../../protocol/mail/crypto/skipped-keys.ts'
+import { NO_PREKEYS, PREKEYS, type Prekeys } from '../../protocol/mail/crypto/stored-prekeys.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/device-address.ts'
 import {
   ACCESS_KEY_BYTES,

@@ -125,14 +125,7 @@ interface Answer {
   readonly isApproved: boolean
 }
 
-export type Message =
-  | Vote
-  | Certificate
-  | Status
-  | ProposalMessage
-  | SyncRequest
-  | Head
-  | Answer
+export type Message = Vote | Certificate | Status | ProposalMessage | SyncRequest | Head | Answer
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

@@ -126,7 +126,11 @@ export async function openWithHeader(
 }
 
 /** Aborts the stream and throws if the endpoint has left, reconnected or lost its access. */
-function abortIfRecipientChanged(owner: TransferOwner, endpoint: Endpoint, stream: PeerStream): void {
+function abortIfRecipientChanged(
+  owner: TransferOwner,
+  endpoint: Endpoint,
+  stream: PeerStream,
+): void {
   try {
     if (findPermittedRecipient(owner, endpoint).connectionId !== endpoint.connectionId) {
       throw notConnectedError()

@@ -16,7 +16,7 @@ import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto
 import type { Epoch } from '../epoch.ts'
 import type { Ledger } from '../ledger.ts'
 import { isSorted } from '../peer-order.ts'
-import type { Ballot, Certificate, Message, VoteSignature, SignedProposal } from '../types.ts'
+import type { Ballot, Certificate, Message, SignedProposal, VoteSignature } from '../types.ts'
 import {
   type Draft,
   decodeProposal,

@@ -17,7 +17,7 @@ import { listedMembers } from '../epoch.ts'
 import { isMemberListKey } from '../keys.ts'
 import { OPEN_PROPOSALS_MAX, VALIDATORS_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import { comparePeers, isSorted } from '../peer-order.ts'
-import type { Ballot, Certificate, Message, VoteSignature, SignedProposal } from '../types.ts'
+import type { Ballot, Certificate, Message, SignedProposal, VoteSignature } from '../types.ts'
 import { encodeValue, toProposalValue } from '../values.ts'
 
 const VERSION = 1

@@ -50,7 +50,9 @@ export class ForwardingQueue<Item extends Forwarded> {
     return this.#flows.size === 0
   }
 
-  /** Adds a record. Returns false if any record for its receiver had to be dropped, whoever sent it. */
+  /**
+   * Adds a record. Returns false if any record for its receiver had to be dropped, whoever sent it.
+   */
   push(record: Item): boolean {
     const { from, to } = record
     const existing = this.#flowsTo(to).find((flow) => flow.from === from)

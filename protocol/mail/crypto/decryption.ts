@@ -32,7 +32,6 @@ import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.t
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
 import { eraseOneTimePrekey, forgetOldPrekeys } from './prekeys.ts'
-import type { Prekeys } from './stored-prekeys.ts'
 import { closeChain, computeTag, deriveTurnKeys, receivingKey } from './ratchet.ts'
 import { addToReplayList, hasUsedReplayListShare, isInReplayList } from './replay-list.ts'
 import {
@@ -43,6 +42,7 @@ import {
   type SessionRecord,
 } from './session.ts'
 import { newSessionRecord, withSession } from './session-record.ts'
+import type { Prekeys } from './stored-prekeys.ts'
 
 export interface Recipient {
   /** The 32 bytes of our PeerId. */

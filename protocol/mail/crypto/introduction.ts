@@ -24,8 +24,8 @@ import { deriveAddressKey, deriveIntroductionKey, introductionPsk } from './firs
 import { isZero } from './layout.ts'
 import { deriveKeyPair, findOneTime } from './prekeys.ts'
 import { needsOneTimePrekey } from './replay-list.ts'
-import type { Prekeys, SignedPrekey } from './stored-prekeys.ts'
 import { type AcceptedSession, acceptSession } from './session-start.ts'
+import type { Prekeys, SignedPrekey } from './stored-prekeys.ts'
 
 /** The result of steps 1 and 2. */
 export interface PrekeyMatch {

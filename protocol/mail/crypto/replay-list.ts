@@ -76,9 +76,7 @@ export function makeRoomInReplayList(prekeys: Prekeys): Prekeys {
 
   return {
     ...prekeys,
-    signed: prekeys.signed.map((prekey) =>
-      isFlooded(prekey) ? closePrekey(prekey) : prekey,
-    ),
+    signed: prekeys.signed.map((prekey) => (isFlooded(prekey) ? closePrekey(prekey) : prekey)),
     replayList: prekeys.replayList.filter((entry) => !isFlooded(entry)),
   }
 }

@@ -15,7 +15,11 @@ import {
   splitPublication,
   verifyPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { forgetOldPrekeys, rotatePrekeys, replenish } from '../../../protocol/mail/crypto/prekeys.ts'
+import {
+  forgetOldPrekeys,
+  replenish,
+  rotatePrekeys,
+} from '../../../protocol/mail/crypto/prekeys.ts'
 import { NO_PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
@@ -353,7 +357,9 @@ describe('an owner of prekeys', () => {
     await expect(
       replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys),
     ).rejects.toThrow(TypeError)
-    await expect(rotatePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
+    await expect(rotatePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(
+      RangeError,
+    )
   })
 
   it('restores stored prekeys, and refuses invalid ones', () => {

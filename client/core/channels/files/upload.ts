@@ -19,7 +19,12 @@ import type { RoomFileOptions } from '../../api.ts'
 import { nowMs } from '../../base/clock.ts'
 import type { Endpoint } from '../../base/endpoint.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { checkSignal, findPermittedRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
+import {
+  checkSignal,
+  findPermittedRecipient,
+  openWithHeader,
+  type TransferOwner,
+} from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
 import {
   errorCode,

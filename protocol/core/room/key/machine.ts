@@ -10,6 +10,7 @@
 import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import { DecryptRequests } from './decrypt-requests.ts'
 import { type EpochContext, Epochs } from './epochs.ts'
 import type {
   EnteredInput,
@@ -32,7 +33,6 @@ import {
 } from './limits.ts'
 import { LogProgress } from './log-progress.ts'
 import { hashesInJoinOrder, type MemberEntry, MemberTable } from './members.ts'
-import { DecryptRequests } from './decrypt-requests.ts'
 import { isAfter } from './position.ts'
 import { meetsSendingRule, SealRequests } from './seal-requests.ts'
 import type { LogPosition, MemberHash } from './types.ts'
