@@ -2,8 +2,8 @@
 // class assembles the parts that do so, and is their interface to the rest of the client.
 //
 // After connecting, the client reads the log page by page (log-reader.ts). Once it has read
-// everything, it writes (log-writer.ts): changes to the *roster* (the signed list of members), its
-// own edits, and the *checkpoints* (snapshots of the log) that the edge asks for.
+// everything, it writes changes to the *roster* (the signed list of members), then its own edits.
+// It also writes the *checkpoints* (snapshots of the log) that the edge asks for.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
@@ -17,21 +17,25 @@ import {
   type SyncProblem,
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
+import { CheckpointWriter } from './checkpoint-writer.ts'
+import { ContentUploader } from './content-uploader.ts'
+import { EditWriter } from './edit-writer.ts'
 import { EntryOpener } from './entry-opener.ts'
 import { LogAdmission } from './log-admission.ts'
 import type { LogConnection } from './log-connection.ts'
 import { LogConnector } from './log-connector.ts'
 import { LogContent } from './log-content.ts'
 import { LogReader } from './log-reader.ts'
-import { LogWriter } from './log-writer.ts'
 import { RosterWriter } from './roster-writer.ts'
 import { SchemaGuard } from './schema-guard.ts'
-import type { ServerWriter } from './server-writer.ts'
+import { ServerWriter } from './server-writer.ts'
 import { SyncCalls } from './sync-calls.ts'
 import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 import { readVersion, type StoredVersion } from './version-reader.ts'
 
 export class LogSync {
+  /** How the application's server writes, since it has no Y.Doc to edit. */
+  readonly serverWriter: ServerWriter
   readonly #options: LogSyncOptions
   /** `hasSyncedOnce`: this connection has read the log. `isCurrent`: we are not behind now. */
   readonly #state = new SyncState()
@@ -46,15 +50,18 @@ export class LogSync {
   readonly #admission: LogAdmission
   readonly #reader: LogReader
   readonly #rosterWriter: RosterWriter
-  readonly #writer: LogWriter
+  readonly #editWriter: EditWriter
+  readonly #checkpointWriter: CheckpointWriter
+  /** The calls of `sync()` that are still waiting. */
+  readonly #syncCalls: SyncCalls
 
   constructor(options: LogSyncOptions) {
     const { membership, storedCopy, suite } = options
     const state = this.#state
     const schemaGuard = new SchemaGuard(options)
-    const syncCalls = new SyncCalls(storedCopy)
 
     this.#options = options
+    this.#syncCalls = new SyncCalls(storedCopy)
     this.#rosterWriter = new RosterWriter(options)
     this.#opener = new EntryOpener(suite.hash, membership, storedCopy)
 
@@ -65,18 +72,34 @@ export class LogSync {
       state,
       beginAttempt: () => this.#admission.beginConnection(),
       onFrame: (connection, frame) => this.#receive(connection, frame),
-      onDisconnect: () => this.#writer.cancelScheduledAppend(),
+      onDisconnect: () => this.#editWriter.cancelAlarm(),
       onPermanentRefusal: (error) => this.#rosterWriter.rejectTasks(error),
     })
 
     // Writing
-    this.#writer = new LogWriter(options, {
-      state,
-      schemaGuard,
-      syncCalls,
-      opener: this.#opener,
+    const uploader = new ContentUploader({ ...options, schemaGuard, opener: this.#opener })
+    this.#checkpointWriter = new CheckpointWriter({
+      ...options,
+      uploader,
       connections: this.#connections,
+      mayUpload: () => state.isCurrent && this.mayShareEdits,
+      onFinished: () => void this.sendDue(),
+    })
+    this.#editWriter = new EditWriter({
+      ...options,
+      state,
+      uploader,
+      schemaGuard,
+      syncCalls: this.#syncCalls,
+      checkpointWriter: this.#checkpointWriter,
       rosterWriter: this.#rosterWriter,
+      onDue: () => void this.sendDue(),
+    })
+    this.serverWriter = new ServerWriter({
+      state,
+      uploader,
+      connections: this.#connections,
+      checkpointWriter: this.#checkpointWriter,
     })
 
     // Reading
@@ -87,9 +110,9 @@ export class LogSync {
       content: new LogContent(membership, storedCopy, this.#opener),
       admission: this.#admission,
       rosterWriter: this.#rosterWriter,
-      editWriter: this.#writer.editWriter,
-      syncCalls,
-      onCaughtUp: (connection) => this.#writer.sendDueChanges(connection),
+      editWriter: this.#editWriter,
+      syncCalls: this.#syncCalls,
+      onCaughtUp: (connection) => this.#sendDueNow(connection),
     })
 
     this.enqueue(() => membership.openKeys()).catch(options.onError)
@@ -135,10 +158,22 @@ export class LogSync {
         )
         break
       case 'checkpointWanted':
-        this.#writer.receiveCheckpointRequest(connection, frame.number)
+        this.#receiveCheckpointRequest(connection, frame.number)
         break
       default:
         this.#options.onLiveFrame(frame)
+    }
+  }
+
+  /**
+   * The edge wants us to replace the checkpoint whose sequence number is `base`. A browser has the
+   * content to build one at once. The application's server does not.
+   */
+  #receiveCheckpointRequest(connection: LogConnection, base: number): void {
+    if (this.#options.storedCopy.isServerCopy) {
+      this.serverWriter.keepCheckpointRequest(base)
+    } else {
+      void this.#checkpointWriter.write(connection, base)
     }
   }
 
@@ -163,24 +198,61 @@ export class LogSync {
     this.#connections.latest?.send(frame)
   }
 
-  /** Sends the roster changes and edits that are due. With `isUrgent`, all edits are due. */
+  /** Queues the sending of the roster changes and edits that are due. `isUrgent` sends all. */
   sendDue({ isUrgent = false } = {}): Promise<void> {
-    return this.#writer.sendDue({ isUrgent })
+    const connection = this.#connections.latest
+    if (connection === undefined) {
+      // Nothing can be sent, so the caller waits only for the tasks that are already queued.
+      return this.idle
+    }
+
+    return this.#connections.enqueue(connection, () => this.#sendDueNow(connection, { isUrgent }))
+  }
+
+  /** Does the work of `sendDue`. The caller must already be running in the connection's queue. */
+  async #sendDueNow(connection: LogConnection, { isUrgent = false } = {}): Promise<void> {
+    // We write only while nothing is left to read. Reading the last page brings us back here.
+    if (!this.#state.isCurrent) {
+      return
+    }
+
+    // The edge answers `stale` to a request that was based on an outdated log. Trying again is
+    // useless until we have read the pages that came before that answer.
+    if (!connection.pages.isReadUpToStaleResponse) {
+      return
+    }
+
+    // A change of the roster causes a page too, which we have to read first.
+    if ((await this.#rosterWriter.appendNextChange(connection)) === 'must-read') {
+      return
+    }
+
+    await this.#editWriter.appendIfDue(connection, { isUrgent })
+    this.scheduleAppend()
+
+    // Resolve the `sync()` calls whose edits are now in the log.
+    await this.#syncCalls.confirmAndResolve(connection)
   }
 
   /** Call this after adding an edit to the stored copy. */
   scheduleAppend(): void {
-    this.#writer.scheduleAppend()
+    if (this.#state.isCurrent && !this.#connections.isClosed) {
+      this.#editWriter.setAlarm()
+    }
   }
 
-  /** Resolves once we have read what the edge has now, and our edits so far are in the log. */
-  sync(signal: AbortSignal): Promise<void> {
-    return this.#writer.sync(signal)
-  }
+  /**
+   * Resolves once this client has read what the edge has now, and has found its own edits so far in
+   * the log. It keeps trying, across connections, until the signal aborts.
+   */
+  async sync(signal: AbortSignal): Promise<void> {
+    // The caller may be a Yjs observer, which runs before Yjs reports the edit to us. Waiting for a
+    // microtask makes sure that the call covers this edit.
+    await Promise.resolve()
 
-  /** How the application's server writes, since it has no Y.Doc to edit. */
-  get serverWriter(): ServerWriter {
-    return this.#writer.serverWriter
+    const finished = this.#syncCalls.wait(signal)
+    void this.sendDue()
+    await finished
   }
 
   /** Starts a change of the members, and returns a function that cancels what is left of it. */
@@ -224,9 +296,9 @@ export class LogSync {
     return this.#state.hasSyncedOnce
   }
 
-  /** The code of what keeps us from reading the log, or else from appending our edits. */
+  /** Why we cannot read the log, or else why we cannot append our edits. */
   get problem(): SyncProblem | undefined {
-    return this.#state.connectionProblem ?? this.#writer.problem
+    return this.#state.connectionProblem ?? this.#editWriter.problem
   }
 
   /**
@@ -277,16 +349,16 @@ export class LogSync {
 
   /** Set while this client uploads a checkpoint. It resolves when that ends, and never rejects. */
   get checkpointUpload(): Promise<void> | undefined {
-    return this.#writer.checkpointUpload
+    return this.#checkpointWriter.upload
   }
 
   /** True if this client may append edits to the log. */
   get mayAppend(): boolean {
-    return this.#writer.mayAppend
+    return this.#editWriter.mayAppend
   }
 
   /** True if our edits may go to others. They may not while a thief could know the current keys. */
   get mayShareEdits(): boolean {
-    return this.#writer.mayShareEdits
+    return this.mayAppend && !this.#options.membership.mustRotate
   }
 }

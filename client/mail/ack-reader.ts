@@ -3,14 +3,11 @@
 // its acknowledgement with that. The result looks like any other *envelope* (encrypted message).
 
 import * as t from '../../protocol/core/base/codec.ts'
-import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
+import { ACK_PRIORITY, ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import { openAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
 import { ackKeyCodec } from '../../protocol/mail/envelope-content.ts'
 import type { OutboxInput } from '../../protocol/mail/outbox/types.ts'
 import type { LeaderContext } from './leader-context.ts'
-
-/** Acknowledgements always have this priority, so that they cause no push notification. */
-const ACK_PRIORITY = 'low'
 
 export interface AckTarget {
   listAckKeys(): Iterable<string>

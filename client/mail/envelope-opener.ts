@@ -5,6 +5,7 @@
 // proof of work. Both are added to a map of changes, which envelope-reader.ts commits.
 
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { ACK_PRIORITY } from '../../protocol/mail/acknowledgement.ts'
 import { type Opened, openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import { applyDeviceProof } from '../../protocol/mail/crypto/device-proof.ts'
 import { deviceAddress } from '../../protocol/mail/device-address.ts'
@@ -43,7 +44,7 @@ export class EnvelopeOpener {
     const envelope = received.envelope.slice()
 
     // Acknowledgements look like any other envelope, but they always have low priority.
-    const mayBeAcknowledgement = received.priority === 'low'
+    const mayBeAcknowledgement = received.priority === ACK_PRIORITY
     if (mayBeAcknowledgement && (await this.#outbox.acks.tryRead(envelope))) {
       return { kind: 'noPart' }
     }

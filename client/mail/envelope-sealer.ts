@@ -9,7 +9,11 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { ACKNOWLEDGEMENT, type Acknowledgement } from '../../protocol/mail/acknowledgement.ts'
+import {
+  ACK_PRIORITY,
+  ACKNOWLEDGEMENT,
+  type Acknowledgement,
+} from '../../protocol/mail/acknowledgement.ts'
 import { sealAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
 import { deviceProof } from '../../protocol/mail/crypto/device-proof.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
@@ -177,7 +181,7 @@ export class EnvelopeSealer {
     return {
       envelope,
       digest: await envelopeHash(this.#state.suite.hash, envelope),
-      priority: part?.header.priority ?? 'low',
+      priority: part?.header.priority ?? ACK_PRIORITY,
       expiresAtMs: part?.header.expiresAtMs ?? this.#state.dateMs() + MAIL_TTL_MAX_MS,
     }
   }

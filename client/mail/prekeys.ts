@@ -34,7 +34,7 @@ import type { MailState } from './state.ts'
  * client replace all its prekeys. An honest mailbox's rate limit keeps senders from using up a
  * batch faster than this.
  */
-const REPLENISH_INTERVAL_MS = 120_000
+const BATCH_INTERVAL_MS = 120_000
 
 /** The public halves of some prekeys, ready to be sent to the mailbox. */
 interface Upload {
@@ -92,6 +92,7 @@ export class PrekeyPublisher {
   /** Brings the mailbox up to date. Only one run is in progress at a time. */
   publish(): Promise<void> {
     this.#waitingRun ??= this.#queue.run(async () => {
+      // This run has started, so a later caller needs a new one.
       this.#waitingRun = undefined
 
       // A mailbox that lacks our newest prekey may have lost our access key and settings too. In
@@ -100,7 +101,7 @@ export class PrekeyPublisher {
       const condition = await this.#assess(stock)
       await this.#restorer.restore(condition)
 
-      await this.#restock(stock)
+      await this.#uploadIfNeeded(stock)
     })
 
     return this.#waitingRun
@@ -114,7 +115,7 @@ export class PrekeyPublisher {
     return stock.signedPrekey === undefined ? 'empty' : 'outdated'
   }
 
-  async #restock(stock: MailboxStock): Promise<void> {
+  async #uploadIfNeeded(stock: MailboxStock): Promise<void> {
     const upload = await this.#state.exclusively(() => this.#prepareUpload(stock))
     if (upload === undefined) {
       return
@@ -133,7 +134,7 @@ export class PrekeyPublisher {
   async #prepareUpload(stock: MailboxStock): Promise<Upload | undefined> {
     const { prekeys, dateMs } = this.#state
     if (isRotationDue(prekeys, dateMs())) {
-      return this.#rotateSignedPrekey()
+      return this.#prepareRotation()
     }
 
     // We repeat a failed upload, because generating more prekeys would push older ones out.
@@ -149,21 +150,29 @@ export class PrekeyPublisher {
       return undefined
     }
 
-    // If it is too early for another batch, the mailbox gets the signed prekey alone.
-    return this.#replenishOneTimePrekeys(mayMakeBatch ? MAIL_ONE_TIME_PREKEYS_MAX : 0)
+    return mayMakeBatch ? this.#prepareBatch() : this.#prepareSignedPrekeyAlone()
   }
 
   /** Generates a signed prekey and a full batch of one-time prekeys. */
-  async #rotateSignedPrekey(): Promise<Upload> {
+  async #prepareRotation(): Promise<Upload> {
     const { suite, me, prekeys, dateMs } = this.#state
     const generated = await makePrekeys(suite, me, dateMs(), prekeys)
 
     return this.#storeSecrets(generated, MAIL_ONE_TIME_PREKEYS_MAX)
   }
 
-  /** Generates this many one-time prekeys, and adds the signed prekey that we have. */
-  async #replenishOneTimePrekeys(oneTimeCount: number): Promise<Upload> {
+  /** Generates a full batch of one-time prekeys, and adds the signed prekey that we have. */
+  async #prepareBatch(): Promise<Upload> {
     const { suite, me, prekeys, dateMs } = this.#state
+    const generated = await replenish(suite, me, dateMs(), prekeys, MAIL_ONE_TIME_PREKEYS_MAX)
+
+    return this.#storeSecrets(generated, MAIL_ONE_TIME_PREKEYS_MAX)
+  }
+
+  /** For a mailbox that lacks our signed prekey when it is too early for another batch. */
+  async #prepareSignedPrekeyAlone(): Promise<Upload> {
+    const { suite, me, prekeys, dateMs } = this.#state
+    const oneTimeCount = 0
     const generated = await replenish(suite, me, dateMs(), prekeys, oneTimeCount)
 
     return this.#storeSecrets(generated, oneTimeCount)
@@ -175,7 +184,7 @@ export class PrekeyPublisher {
     await this.#state.commitPrekeys(secrets)
 
     if (oneTimeCount > 0) {
-      this.#nextBatchAtMs = nowMs() + REPLENISH_INTERVAL_MS
+      this.#nextBatchAtMs = nowMs() + BATCH_INTERVAL_MS
     }
 
     const { publicKey } = await deriveKeyPair(this.#state.suite, secrets.signed[0] as SignedPrekey)
@@ -195,7 +204,8 @@ export class PrekeyPublisher {
 }
 
 function isRotationDue(prekeys: Prekeys, dateMs: number): boolean {
-  // Only a rotation makes room in the list of sessions that began without a one-time prekey.
+  // The *replay list* has the sessions that began without a one-time prekey, so that nobody can
+  // begin one of them again. Only a rotation makes room in it.
   const [newest] = prekeys.signed
   if (newest === undefined || isReplayListFull(prekeys)) {
     return true

@@ -13,6 +13,9 @@ import * as t from '../core/base/codec.ts'
  */
 export const RANGES_MAX = 1_024
 
+/** Acknowledgements always have this priority, so that they cause no push notification. */
+export const ACK_PRIORITY = 'low'
+
 export const sequenceIdCodec = t.base64url(16)
 export const messageNumberCodec = t.checked(t.u64, Number.isSafeInteger)
 

@@ -9,37 +9,39 @@ import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts
 import type { Pass } from '../../protocol/core/admission/pass.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
-export type CallerVariables = PeerVariables & ThirdPartyVariables & UserVariables
+export type CallerVariables = PeerVariables & CompatVariables & UserVariables
 
 /** Only the handlers of routes for Waypost's own peers may read these. */
 interface PeerVariables {
   /** The credential that proves the peer's id. */
   readonly pass: Pass
-  /** On the socket of a room, the peer's join frame, with its session id in place of its secret. */
+  /** The peer's request to join a room. Its session secret has been replaced by the session id. */
   readonly join: JoinFrame
-  /** Set if a new client was issued its pass during this upgrade. The object sends it on. */
+  /** A pass that was issued during this upgrade. The Durable Object sends it to the client. */
   readonly newPass: string | undefined
-  /** On a closed edge, the time-limited permission that the object keeps with the peer's socket. */
+  /** On a closed edge, the time-limited permission that is stored with the peer's socket. */
   readonly lease: Lease | undefined
 }
 
-/** Only the handlers of routes for third-party clients, such as PeerJS, may read this. */
-interface ThirdPartyVariables {
-  readonly compat: AdmittedClient
+/**
+ * Only the handlers of routes for *compat* (third-party) clients, such as PeerJS, may read this.
+ */
+interface CompatVariables {
+  readonly compat: CompatClient
 }
 
-export interface AdmittedClient {
-  /** What the object that will hold the socket must know about the client. */
-  readonly client: AdmittedCaller
-  /** What the user may do. It is undefined unless the edge is closed. */
+export interface CompatClient {
+  /** What the Durable Object that will hold the socket must know about the client. */
+  readonly socketCaller: AdmittedCaller
+  /** What the client's user may do in the room. It is undefined unless the edge is closed. */
   readonly access: Access | undefined
 }
 
 /** The user behind either kind of client. All of these are undefined unless the edge is closed. */
 interface UserVariables {
-  /** What the user's token allows. It is kept so that a request verifies its token only once. */
+  /** What the token alone allows. authorization.ts caches it here, to verify a token only once. */
   readonly tokenAccess: Access | undefined
-  /** What the user may do in the end, after the application's `authorize` hook has had its say. */
+  /** What the user may do: `tokenAccess`, as amended by the application's `authorize` hook. */
   readonly access: Access | undefined
   /** The id of a peer's user. The lease usually omits it, because other peers see the lease. */
   readonly userId: string | undefined

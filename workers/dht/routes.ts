@@ -19,7 +19,12 @@ import {
   PROVIDER_LIST_BYTES_MAX,
   readProviderList,
 } from '../../protocol/dht/records/provider-list.ts'
-import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
+import {
+  encodeValue,
+  RECORD_BYTES_MAX,
+  RECORD_TYPE,
+  readValue,
+} from '../../protocol/dht/records/record.ts'
 import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
 import { cacheScope } from '../core/access/authorization.ts'
 import { hash } from '../core/admission-context.ts'
@@ -32,12 +37,6 @@ import { getMediaType } from '../core/validation.ts'
 import { type ParsedKey, parseKey } from './record-keys.ts'
 import { queryShard } from './shard-client.ts'
 import { readThroughCaches, verifyAndWrite, type WriteRequest } from './verified-requests.ts'
-
-/**
- * The media type of signed records (names and announcements). Plain values are sent as octet
- * streams.
- */
-const RECORD_TYPE = 'application/vnd.waypost.record'
 
 // ---- routes
 

@@ -107,7 +107,7 @@ async function decideVisit(c: EdgeContext): Promise<Response> {
       userId,
       reason: 'signed-out-everywhere',
       beforeMs: visit.nowMs,
-      sparedLoginMs: visit.loggedInAtMs,
+      sparedLogin: visit.loggedInAtMs,
     })
   }
 

@@ -12,8 +12,9 @@ import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
 import { entryCost, getDirectoryShard } from './directory.ts'
+import { refillReserveAndUnban } from './recovery-reserve.ts'
 import { userRefusal } from './refusals.ts'
-import { refillReserveAndUnban, revokeAccess } from './revocation.ts'
+import { revokeAccess } from './revocation.ts'
 
 interface CallingUser {
   readonly userId: string

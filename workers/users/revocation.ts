@@ -5,16 +5,14 @@
 // can act as that user. A *login* is a session of the application, identified by the time at which
 // it began, and it can fetch new tokens until it is ended.
 
-import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { LoginId } from '../../protocol/users/logins.ts'
-import { getUserPayer } from '../core/budget.ts'
 import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
+import { refillReserveAndUnban } from './recovery-reserve.ts'
 
-type RevocationReason =
+type RevocationDetails =
   /** One device has left by itself, or has been removed by another. */
   | {
       readonly reason: 'signed-out' | 'device-removed'
@@ -24,8 +22,8 @@ type RevocationReason =
   /** The user's logins have been ended already, and now their tokens must follow. */
   | {
       readonly reason: 'signed-out-everywhere'
-      /** The id (start time) of a login that stays, because it will replace the identity. */
-      readonly sparedLoginMs?: LoginId | undefined
+      /** A login that stays, because it will replace the identity. */
+      readonly sparedLogin?: LoginId | undefined
       /** True if the application's server has decided this, and not one of the logins. */
       readonly isByServer?: boolean
     }
@@ -33,13 +31,22 @@ type RevocationReason =
   /** The application's server has revoked the tokens, but lets the logins fetch new ones. */
   | { readonly reason: 'user-revoked' }
 
-export type Revocation = RevocationReason & {
+export type Revocation = RevocationDetails & {
   readonly userId: string
   /**
    * Tokens that were issued before this time are refused from now on. It is measured by the clock
    * that issues the tokens, so that clock skew cannot refuse new ones.
    */
   readonly beforeMs: number
+}
+
+/** What the reason for a revocation implies, besides refusing the user's tokens. */
+interface Consequences {
+  readonly loginToEnd?: LoginId | undefined
+  /** True if someone who has lost access may still hold the identity's current private key. */
+  readonly isKeyExposed: boolean
+  /** Set if the user's storage is refilled. Its `cause` says what has ended: logins or tokens. */
+  readonly refill?: Refill
 }
 
 declare module '../core/feature.ts' {
@@ -60,18 +67,15 @@ const RETRY_MS = 1_000
  * resolved, the sockets of those tokens can change nothing, and they close within seconds.
  */
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs, reason } = revocation
+  const { userId, beforeMs } = revocation
+  const { loginToEnd, isKeyExposed, refill } = getConsequences(revocation)
 
   // We end the login before we revoke its tokens. Otherwise it could fetch a newer token between
   // the two steps.
-  if ('loginToEnd' in revocation && revocation.loginToEnd !== undefined) {
-    await getDirectoryShard(c, userId).endLogin(userId, revocation.loginToEnd)
+  if (loginToEnd !== undefined) {
+    await getDirectoryShard(c, userId).endLogin(userId, loginToEnd)
   }
 
-  // The directory records whether someone who has lost access may still hold the identity's current
-  // private key. That is not so after a sign-out, which deletes the key from the device, or after a
-  // replacement, which has changed the key.
-  const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'
   await getDirectoryShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
@@ -79,7 +83,6 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   const unreachedObjectCount = await getDirectoryShard(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
-  const refill = findRefill(revocation)
   if (refill !== undefined) {
     await refillReserveAndUnban(c, userId, refill)
   }
@@ -92,43 +95,27 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   }
 }
 
-/**
- * Returns the refill of the user's storage budget that this revocation earns, if any. Its `cause`
- * says what has been ended: the user's `logins`, or only their `tokens`.
- */
-function findRefill(revocation: Revocation): Refill | undefined {
+function getConsequences(revocation: Revocation): Consequences {
   switch (revocation.reason) {
+    // Signing out deletes the key from the device. This reason and the next two earn no refill,
+    // because a thief could repeat them.
+    case 'signed-out':
+      return { loginToEnd: revocation.loginToEnd, isKeyExposed: false }
+
+    // device-removal.ts grants a refill itself, once per token.
+    case 'device-removed':
+      return { loginToEnd: revocation.loginToEnd, isKeyExposed: true }
+
+    case 'identity-replaced':
+      return { isKeyExposed: false }
+
     case 'signed-out-everywhere': {
-      const { sparedLoginMs, isByServer } = revocation
-      return { cause: 'logins', sparedLoginMs, isByServer }
+      const { sparedLogin, isByServer } = revocation
+      const refill: Refill = { cause: 'logins', sparedLoginMs: sparedLogin, isByServer }
+      return { isKeyExposed: true, refill }
     }
 
     case 'user-revoked':
-      return { cause: 'tokens' }
-
-    // Signing out, removing a device and replacing the identity earn no refill here, because a
-    // thief could repeat them. (For a removal, device-removal.ts grants one refill per token.)
-    default:
-      return undefined
-  }
-}
-
-/**
- * Someone with a stolen device may have used up the user's storage budget, or got the identity
- * banned, which would keep the user from recovering. This refills the *reserve*, the part of that
- * budget that is kept for recovery, and calls the features' `pardon` to lift an automatic ban.
- */
-export async function refillReserveAndUnban(
-  c: EdgeContext,
-  userId: string,
-  refill: Refill,
-): Promise<void> {
-  const budget = new Budget(c.env, Date.now)
-  const payer = await getUserPayer(c.env, userId)
-  await budget.refillReserve(payer, refill)
-
-  const entry = await getDirectoryShard(c, userId).entry(userId)
-  if (entry !== undefined) {
-    await Promise.all(c.get('features').map(({ pardon }) => pardon?.(c, parsePeerId(entry.id))))
+      return { isKeyExposed: true, refill: { cause: 'tokens' } }
   }
 }

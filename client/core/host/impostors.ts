@@ -1,6 +1,7 @@
 // Keeps impostors out of rooms. For each member, the edge states an *access*: which user it is, and
 // what it may do. A member whose key is not that user's is an *impostor*. We replace its access
-// with one that has no user and no rights, and show it to the application in `room.unapproved`.
+// with one that has no user and no rights, and list it in `room.unapproved`. The application sees
+// that milder word, because the member may be the real user with a new key.
 //
 // The feature `users` knows each user's key, and lets the application approve a new one. The client
 // downloads it when it first meets a user, and then verifies the members again.
@@ -32,14 +33,17 @@ export function verifyMember(
     return
   }
 
-  // An earlier check may have replaced the access, so we go by what the edge has stated.
+  // An impostor's access keeps the edge's original in `stated`. We always judge the original.
   const stated = access.stated ?? access
-  const isImpostor = stated.userId !== undefined && !mayBeUser(client, member, stated.userId)
+  const isImpostor =
+    stated.userId !== undefined &&
+    (linkContradictsMember(client, member) || hasWrongKey(client, member, stated.userId))
   const wasImpostor = access.isImpostor ?? false
   if (isImpostor === wasImpostor) {
     return
   }
 
+  // The room reads the access from the member, while links look it up by connection id.
   member.access = isImpostor ? toImpostorAccess(stated) : stated
   connection.machine.roster.access.set(member.connectionId, member.access)
 
@@ -48,22 +52,24 @@ export function verifyMember(
   queueMicrotask(() => client.rooms.views.get(connection.name)?.tracker.refilter())
 }
 
-function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): boolean {
-  // A link takes its user from the member with the same connection id. A malicious edge could list
-  // Alice under the connection id of our link to Mallory, whose messages would then appear to come
-  // from Alice. So if the link has proved its peer id, that id must be the member's.
+/**
+ * A link takes its user from the member with the same connection id. A malicious edge could list
+ * Alice under the connection id of our link to Mallory, whose messages would then appear to come
+ * from Alice. So if the link has proved its peer id, that id must be the member's.
+ */
+function linkContradictsMember(client: WaypostClient, member: KnownMember): boolean {
   const link = client.links.all.get(member.connectionId)
   const provenPeerId = link?.isUnverified ? undefined : link?.id
-  if (provenPeerId !== undefined && provenPeerId !== member.id) {
-    return false
-  }
 
-  // Until the feature `users` has loaded, we know no keys, and every member passes this check.
-  const hasWrongKey = client.features?.extensions.isImpostor?.(userId, member.id)
-  return !hasWrongKey
+  return provenPeerId !== undefined && provenPeerId !== member.id
 }
 
-/** `user`, the edge's JSON text with the user's id and claims, stays empty. */
+/** Until the feature `users` has loaded, we know no keys, and no key counts as wrong. */
+function hasWrongKey(client: WaypostClient, member: KnownMember, userId: string): boolean {
+  return client.features?.extensions.isImpostor?.(userId, member.id) ?? false
+}
+
+/** Returns an access with no rights and no user. It keeps `stated`, so that we can restore that. */
 function toImpostorAccess(stated: MemberAccess): MemberAccess {
   return { denied: ALL_DENIED, user: '', isImpostor: true, stated }
 }

@@ -135,9 +135,9 @@ export class KeySession {
   }
 
   /**
-   * Tells the members that our message number `counter` of this priority is lost, by appending an
-   * empty frame with that number to the log. Only the frame's signed header matters, so it is
-   * sealed with a random key that nobody has.
+   * Tells the members not to wait for our message number `counter` of this priority, which is lost.
+   * The report is an empty frame with that number in the log. Members read only its signed header,
+   * so we need not wait for the room's key, and seal it with a random one.
    */
   async reportLoss(priorityIndex: number, counter: number): Promise<void> {
     const key = { id: NO_KEY, secret: this.#client.parts.suite.random(SECRET_BYTES) }
@@ -169,8 +169,8 @@ export class KeySession {
       this.#keyWaiters.get(token)?.(undefined)
     }
 
-    // The machine answers `keyToSeal`, now or later, with a `sealWith` effect that has the same
-    // token. `#perform` passes that effect to this callback.
+    // Our request is the input `keyToSeal` below. The machine's answer, now or later, is the effect
+    // `sealWith` with the same token, which `#perform` passes to this callback.
     this.#keyWaiters.set(token, (choice) => {
       this.#keyWaiters.delete(token)
       signal?.removeEventListener('abort', cancel)
@@ -222,13 +222,18 @@ export class KeySession {
       return false
     }
 
-    const envelope = encodeCbor([this.#roomName, t.encode(KEY_MESSAGE, message)], 'room key')
-    const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), envelope])
+    // ../incoming.ts reads the service's number and the room's name, and passes the rest to the
+    // recipient's `receive`.
+    const body = encodeCbor([this.#roomName, t.encode(KEY_MESSAGE, message)], 'room key')
+    const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), body])
 
     try {
       // Nobody waits longer than this for a key, so the link may then discard the message.
-      const options = { timeoutMs: FETCH_DURATION_MAX_MS, signal: this.#closing.signal }
-      await link.send('service', bytes, { ...options, room: this.#roomName })
+      await link.send('service', bytes, {
+        timeoutMs: FETCH_DURATION_MAX_MS,
+        signal: this.#closing.signal,
+        room: this.#roomName,
+      })
       return true
     } catch {
       // The member has left or cannot be reached. Whoever needs the key asks somebody else.

@@ -15,6 +15,9 @@ import {
   SIGNED_TAG,
 } from './signed-record.ts'
 
+/** The media type of signed records in HTTP. Plain values are sent as octet streams. */
+export const RECORD_TYPE = 'application/vnd.waypost.record'
+
 /** Maximum size of an IPNS name's multihash. An Ed25519 key needs 38 bytes. */
 const DHT_IPNS_NAME_BYTES_MAX = 64
 

@@ -9,7 +9,7 @@
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import type { AdmittedClient } from '../../core/caller.ts'
+import type { CompatClient } from '../../core/caller.ts'
 import { Misconfigured } from '../../core/errors.ts'
 import type { EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
 import { readBody } from '../../core/read-body.ts'
@@ -120,10 +120,10 @@ async function passToParty(
 function partyRequest(
   original: Request,
   party: string,
-  { client, access }: AdmittedClient,
+  { socketCaller, access }: CompatClient,
 ): Request {
   const url = new URL(original.url)
-  setSocketCaller(url, client)
+  setSocketCaller(url, socketCaller)
 
   if (access === undefined) {
     url.searchParams.delete(USER_PARAMETER)

@@ -33,7 +33,7 @@ export const tracker: EdgeFeature = {
 
 async function openSocket(c: EdgeContext): Promise<Response> {
   const env = c.env as Bindings
-  const { client } = c.get('compat')
+  const client = c.get('compat').socketCaller
 
   // All sockets from one address go to the same object, so that it can limit how many that address
   // opens.

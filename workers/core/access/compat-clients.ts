@@ -75,7 +75,8 @@ export async function admitCompatClient(
     }
   }
 
-  c.set('compat', { client: await describeClient(c, { addressHash, peer }, access), access })
+  const socketCaller = await describeClient(c, { addressHash, peer }, access)
+  c.set('compat', { socketCaller, access })
   return undefined
 }
 

@@ -26,7 +26,7 @@ export async function forwardCompatSocket(
   headers: Readonly<Record<string, string>> = {},
 ): Promise<Response> {
   const url = new URL('/', c.req.url)
-  setSocketCaller(url, c.get('compat').client)
+  setSocketCaller(url, c.get('compat').socketCaller)
 
   const request = new Request(url, { headers: { ...headers, Upgrade: 'websocket' } })
   const object = objects.getByName(roomObjectName(c.get('network'), name))

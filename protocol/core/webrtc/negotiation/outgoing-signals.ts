@@ -37,7 +37,7 @@ type DescriptionState<Kind extends 'offer' | 'answer'> =
   | FrameOf<Kind>
 
 export class OutgoingSignals {
-  readonly #connection: number
+  readonly #connectionNumber: number
   readonly #owner: SignalsOwner
   #round = 0
   /** Our offer in this round, until the peer has answered it. */
@@ -50,8 +50,8 @@ export class OutgoingSignals {
   #sentCandidateCount = 0
   #candidatesDueAtMs: number | undefined
 
-  constructor(connection: number, owner: SignalsOwner) {
-    this.#connection = connection
+  constructor(connectionNumber: number, owner: SignalsOwner) {
+    this.#connectionNumber = connectionNumber
     this.#owner = owner
   }
 
@@ -109,7 +109,7 @@ export class OutgoingSignals {
       return
     }
 
-    this.#offer = { kind: 'offer', connection: this.#connection, round, sdp }
+    this.#offer = { kind: 'offer', connection: this.#connectionNumber, round, sdp }
     this.#resendAtMs = nowMs + SIGNAL_RESEND_MS
     this.#owner.send(this.#offer)
     this.sendCandidates(nowMs)
@@ -121,7 +121,7 @@ export class OutgoingSignals {
       return
     }
 
-    this.#answer = { kind: 'answer', connection: this.#connection, round, sdp }
+    this.#answer = { kind: 'answer', connection: this.#connectionNumber, round, sdp }
     this.#owner.send(this.#answer)
     this.sendCandidates(nowMs)
   }
@@ -133,11 +133,11 @@ export class OutgoingSignals {
     }
 
     if (this.isOffering) {
-      // We have begun a newer round since, and no longer have the answer's candidates.
+      // Our newer offer has discarded the answer's candidates, so we can send only the offer's.
       this.sendCandidates(nowMs)
     } else {
       // The answer's candidates were probably lost together with it.
-      this.#resendCandidates(nowMs)
+      this.#sendAllCandidates(nowMs)
     }
   }
 
@@ -155,22 +155,30 @@ export class OutgoingSignals {
    * while we are negotiating, a timer calls this again. If none is new by then, all are resent.
    */
   sendCandidates(nowMs: number): void {
+    const hasNew = this.#sentCandidateCount < this.#candidates.length
+    if (!hasNew && this.#owner.isNegotiating()) {
+      this.#sendAllCandidates(nowMs)
+    } else {
+      this.#sendNewCandidates(nowMs)
+    }
+  }
+
+  #sendNewCandidates(nowMs: number): void {
     this.#candidatesDueAtMs = undefined
 
+    // While we have an open offer, the candidates belong to it, and otherwise to our answer.
     const description = this.#offer ?? this.#answer
     if (description?.kind === 'creating') {
       return // `sendOffer` or `sendAnswer` will send the candidates.
     }
 
     const isNegotiating = this.#owner.isNegotiating()
-    const hasNew = this.#sentCandidateCount < this.#candidates.length
-    const repeatsAll = isNegotiating && !hasNew
-    const candidates = this.#candidates.slice(repeatsAll ? 0 : this.#sentCandidateCount)
+    const candidates = this.#candidates.slice(this.#sentCandidateCount)
     if (candidates.length === 0) {
       return
     }
 
-    this.#owner.send({ kind: 'candidates', connection: this.#connection, candidates })
+    this.#owner.send({ kind: 'candidates', connection: this.#connectionNumber, candidates })
     this.#sentCandidateCount = this.#candidates.length
 
     if (isNegotiating) {
@@ -178,9 +186,9 @@ export class OutgoingSignals {
     }
   }
 
-  #resendCandidates(nowMs: number): void {
+  #sendAllCandidates(nowMs: number): void {
     this.#sentCandidateCount = 0
-    this.sendCandidates(nowMs)
+    this.#sendNewCandidates(nowMs)
   }
 
   /**
@@ -190,18 +198,19 @@ export class OutgoingSignals {
   resendAll(nowMs: number): void {
     const offer = this.#offer
     const answer = this.#answer
-    if (offer?.kind !== 'offer' && !this.#owner.isNegotiating()) {
+    const isOfferSent = offer?.kind === 'offer'
+    if (!isOfferSent && !this.#owner.isNegotiating()) {
       return
     }
 
-    if (offer?.kind === 'offer') {
+    if (isOfferSent) {
       this.#resendAtMs = nowMs + SIGNAL_RESEND_MS
       this.#owner.send(offer)
     } else if (answer?.kind === 'answer' && answer.round === this.#round) {
       this.#owner.send(answer)
     }
 
-    this.#resendCandidates(nowMs)
+    this.#sendAllCandidates(nowMs)
   }
 }
 
