@@ -37,8 +37,9 @@ export function listSecrets(project: Project, flags: readonly string[]): readonl
 
   // wrangler cannot prompt the user to choose an account, because we capture its output.
   if (stderr.includes('More than one account')) {
+    const accountLines = stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')
     throw new CommandError(
-      `Your login has several Cloudflare accounts:\n${stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')}`,
+      `Your login has several Cloudflare accounts:\n${accountLines}`,
       'Choose one: put account_id = "…" at the top of wrangler.toml, or set CLOUDFLARE_ACCOUNT_ID.',
     )
   }
@@ -46,7 +47,7 @@ export function listSecrets(project: Project, flags: readonly string[]): readonl
   throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
 }
 
-/** The secrets are uploaded together with the code, so the edge never runs without them. */
+/** Deploys the code together with its secrets, so that the edge never runs without them. */
 export function upload(
   project: Project,
   flags: readonly string[],

@@ -13,6 +13,7 @@ import {
   type ListStatus,
   type Pending,
   useList,
+  useRefreshAfterOutage,
   useStatus,
 } from './react/index.ts'
 import type { Device } from './users/api.ts'
@@ -74,7 +75,9 @@ const followDevices: FollowList<Waypost, Device> = async (waypost, show, signal)
  * const remove = (id: string) => removeDevice(waypost, id).then(refresh)
  */
 export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | undefined, ListStatus] {
-  // If loading has failed, `useList` tries again as soon as we are back online.
   const [isOnline] = useStatus(waypost, ({ online }) => online)
-  return useList(waypost, followDevices, isOnline)
+  const [devices, status] = useList(waypost, followDevices)
+  useRefreshAfterOutage(status, isOnline)
+
+  return [devices, status]
 }

@@ -10,7 +10,7 @@ import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type FeatureHost, getFeatureHost, type Storage, type Waypost } from '../core/index.ts'
+import { type FeatureHost, getFeatureHost, QUEUED_UPLOADS_FOLDER, type Storage, type Waypost } from '../core/index.ts'
 import type { Attachment } from './api.ts'
 import { withinLimits } from './call-limits.ts'
 import { chunkUpload, request } from './requests.ts'
@@ -41,12 +41,12 @@ export function readQueuedChunk(
 
 export class UploadQueue<Note> {
   readonly #host: FeatureHost
-  /** `signOut()` counts the entries below `queues/` as unsent work. */
+  /** `signOut()` counts the entries in this folder as unsent work. */
   readonly #folder: string
 
   constructor(waypost: Waypost, name: string) {
     this.#host = getFeatureHost(waypost, 'attachments')
-    this.#folder = `queues/${name}/`
+    this.#folder = `${QUEUED_UPLOADS_FOLDER}${name}/`
   }
 
   /** Stores the files and the note in one commit. `createNote` gets each file's reference. */

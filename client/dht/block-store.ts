@@ -146,7 +146,7 @@ export class BlockStore {
         await this.#writeBlocks(newBlocks, signal)
         await this.#writeManifest(content, { isComplete: true })
       } catch (error) {
-        // Leftovers are deleted when the store next opens.
+        // If this cleanup fails too, the leftovers are deleted when the store is next loaded.
         await this.#deleteContent(content).catch(() => {})
         throw error
       }

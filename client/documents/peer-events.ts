@@ -12,7 +12,10 @@ export interface PeerEventTarget {
   readonly links?: PeerLinks | undefined
 }
 
-/** Returns the peers that the client is linked to, as a set that stays up to date. */
+/**
+ * Passes the client's events about peers on to each open document. Returns the peers that the
+ * client is linked to, as a set that stays up to date.
+ */
 export function forwardPeerEvents(
   host: FeatureHost,
   listOpenDocuments: () => Iterable<PeerEventTarget>,

@@ -4,6 +4,8 @@
 // The *catalogue* is the private document that lists all of the user's other documents.
 // A *seed* is the secret that a password yields, and from which a document's keys are derived.
 
+import { MAIL_HISTORIES_FOLDER, UNSENT_EDITS_FOLDER } from '../core/index.ts'
+
 /** Key prefixes that are followed by a document's id. */
 const BY_DOCUMENT_ID = {
   roster: 'roster/',
@@ -17,7 +19,7 @@ const BY_DOCUMENT_ID = {
   /** The edits and snapshots that the edge has stored. */
   log: 'log/',
   /** The edits that the edge has not stored yet. */
-  pending: 'pending/',
+  pending: UNSENT_EDITS_FOLDER,
   /**
    * The seed of a password-protected document, so that its URL alone can open it on this device.
    */
@@ -32,7 +34,7 @@ const BY_DOCUMENT_ID = {
    * Marks a document that holds the history of the user's messages, so that `signOut()` does not
    * describe it as a document that the user has edited.
    */
-  history: 'history/',
+  history: MAIL_HISTORIES_FOLDER,
 } as const
 
 /** All key prefixes of documents. */

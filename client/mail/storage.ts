@@ -31,9 +31,9 @@ import {
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import type { OutboxMessage } from '../../protocol/mail/outbox/types.ts'
-import type { Storage } from '../core/index.ts'
+import { OUTGOING_MAIL_FOLDER, type Storage } from '../core/index.ts'
 
-export const PLAINTEXT = 'plaintext/'
+export const PLAINTEXT = OUTGOING_MAIL_FOLDER
 export const OWN_PREKEYS = 'prekeys'
 export const ACCESS_KEY = 'accessKey'
 

@@ -3,7 +3,7 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
-import type { ReferredEdge } from '../../protocol/core/edge/bootstrap.ts'
+import type { ReferredEdge } from '../../protocol/peer-exchange/edge-table.ts'
 import {
   EDGE_REFERRERS_MAX,
   REFERRED_EDGE_RETENTION_MS,

@@ -16,7 +16,6 @@ export type FollowList<Source, Item> = (
 ) => Promise<unknown>
 
 interface ListResult<Source, Item> {
-  /** A result is shown only while its source is the current one. */
   readonly source: Source
   readonly list?: readonly Item[]
   readonly error?: HookError | undefined
@@ -24,13 +23,11 @@ interface ListResult<Source, Item> {
 
 /**
  * Returns the latest list that `follow` has shown, and calls `follow` again after a temporary
- * failure. Define `follow` outside the component, because a new function loads the list again. If
- * `isOnline` is passed, a failed list is reloaded as soon as it becomes true.
+ * failure. Define `follow` outside the component, because a new function loads the list again.
  */
 export function useList<Source, Item>(
   pendingSource: Pending<Source>,
   follow: FollowList<Source, Item>,
-  isOnline?: boolean,
 ): [readonly Item[] | undefined, ListStatus] {
   const [source, sourceError] = useResolved(pendingSource)
   const [attempt, setAttempt] = useState(0)
@@ -47,10 +44,7 @@ export function useList<Source, Item>(
     const { signal } = controller
     const update = (fields: Partial<ListResult<Source, Item>>) => {
       if (!signal.aborted) {
-        setResult((last) => {
-          const previous = last?.source === source ? last : undefined
-          return { ...previous, source, ...fields }
-        })
+        setResult((last) => ({ ...unlessStale(last, source), source, ...fields }))
       }
     }
 
@@ -64,15 +58,29 @@ export function useList<Source, Item>(
     return () => controller.abort()
   }, [source, follow, attempt])
 
-  const current = result?.source === source ? result : undefined
+  const current = unlessStale(result, source)
   const error = current?.error ?? sourceError
 
-  // biome-ignore lint/correctness/useExhaustiveDependencies: only the end of an outage cuts the backoff short
+  return [current?.list, { error, refresh }]
+}
+
+/** Returns undefined if the result belongs to an earlier source, such as a replaced client. */
+function unlessStale<Source, Item>(
+  result: ListResult<Source, Item> | undefined,
+  currentSource: unknown,
+): ListResult<Source, Item> | undefined {
+  return result?.source === currentSource ? result : undefined
+}
+
+/** Reloads a failed list as soon as an outage ends, which is sooner than `useList` would retry. */
+export function useRefreshAfterOutage(
+  { error, refresh }: ListStatus,
+  isOnline: boolean | undefined,
+): void {
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a new error must not cause a reload
   useEffect(() => {
     if (isOnline && error) {
       refresh()
     }
   }, [isOnline])
-
-  return [current?.list, { error, refresh }]
 }

@@ -7,7 +7,8 @@ import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.t
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
-import type { Bootstrap, Examination, Findings, Platform } from './examination.ts'
+import type { BootstrapResponse } from '../../../protocol/core/edge/bootstrap.ts'
+import type { Examination, Findings, Platform } from './examination.ts'
 import { type Finding, type Outcomes, outcomes } from './finding.ts'
 import { notAnEdge, outOfQuota, request } from './request.ts'
 
@@ -34,7 +35,7 @@ export async function checkEdge(examination: Examination): Promise<Finding> {
   const { platform } = examination
 
   const startedAtMs = performance.now()
-  const reply = await request<Bootstrap>(platform, 'v1/bootstrap')
+  const reply = await request<BootstrapResponse>(platform, 'v1/bootstrap')
   const roundTripMs = performance.now() - startedAtMs
 
   if ('failure' in reply) {

@@ -2,7 +2,7 @@
 // that they run on, and the `Examination`, in which each check leaves its results for later ones.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
+import type { BootstrapResponse, IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Edge } from '../edge/edge.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -50,24 +50,13 @@ export type TurnResult =
   /** `reason` is set if the test ended with an error, rather than by timing out. */
   | { readonly kind: 'failed'; readonly reason?: string }
 
-/** The fields of GET /v1/bootstrap that the checks read. */
-export interface Bootstrap {
-  readonly version: { readonly software: string }
-  readonly challenge: string
-  readonly access: string
-  readonly iceServers: readonly IceServer[]
-  readonly relays: readonly { readonly url: string }[]
-  /** True if the edge issues TURN credentials. */
-  readonly turn?: boolean
-}
-
 /** The checks fill in the optional fields. Each stays undefined if its check fails. */
 export interface Examination {
   readonly platform: Platform
   readonly edge: Edge
   readonly identity: Identity
   readonly suite: Suite
-  bootstrap?: Bootstrap
+  bootstrap?: BootstrapResponse
   /** How far our clock is ahead of the edge's. */
   clockAheadMs?: number
   /** Admits this device to the edge. It is the reward for a proof of work. */

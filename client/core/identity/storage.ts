@@ -148,6 +148,18 @@ export async function withLock<Result>(
 /** Stored when the device is removed from its user's account. The core then hides its data. */
 export const DEVICE_REMOVED_KEY = 'removed'
 
+// The folders in which features keep unsent work. The core defines them, because `signOut()` must
+// find that work even on a page that has not loaded those features.
+
+/** In `documents`, followed by a document's id: the edits that the edge has not stored yet. */
+export const UNSENT_EDITS_FOLDER = 'pending/'
+/** In `documents`, followed by a document's id: marks a document that holds the user's messages. */
+export const MAIL_HISTORIES_FOLDER = 'history/'
+/** In `mail`: the content of each outgoing message, until it is confirmed. */
+export const OUTGOING_MAIL_FOLDER = 'plaintext/'
+/** In `attachments`: each message that waits for the upload of its files. */
+export const QUEUED_UPLOADS_FOLDER = 'queues/'
+
 /**
  * `signOut()` waits for unsent edits, except those that have this mark in their key. It is not a
  * base64url character, so an id cannot contain it by accident.

@@ -1,12 +1,13 @@
 // Signing out deletes everything that an identity has stored on this device. Before that, this file
 // waits until the document edits and the mail in that storage have been sent, so that none is lost.
+// It reads the features' folders directly, because this page may not have loaded those features.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
 import type { SignOutClient, SignOutHooks } from './open-identity.ts'
-import { BOOKKEEPING_MARK, type Storage, storageOfFeature } from './storage.ts'
+import { BOOKKEEPING_MARK, MAIL_HISTORIES_FOLDER, OUTGOING_MAIL_FOLDER, QUEUED_UPLOADS_FOLDER, UNSENT_EDITS_FOLDER, type Storage, storageOfFeature } from './storage.ts'
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits
@@ -17,13 +18,6 @@ const SIGN_OUT_TIMEOUT_MS = 7_000
 const OFFLINE_TIMEOUT_MS = 300
 const UNSENT_POLL_MS = 100
 
-// This page may not have loaded the features with unsent work, so we read their folders directly.
-
-/** The feature `mail` keeps the content of each outgoing message here until it is confirmed. */
-const OUTGOING_MAIL_FOLDER = 'plaintext/'
-/** The feature `attachments` keeps each message here that waits for the upload of its files. */
-const QUEUED_UPLOADS_FOLDER = 'queues/'
-
 /**
  * Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some
  * remain after the timeout.
@@ -31,21 +25,14 @@ const QUEUED_UPLOADS_FOLDER = 'queues/'
 export async function waitUntilSent(
   client: SignOutClient,
   storage: Storage,
-  timeoutMs = globalThis.navigator?.onLine === false ? OFFLINE_TIMEOUT_MS : SIGN_OUT_TIMEOUT_MS,
+  timeoutMs = defaultTimeoutMs(),
 ): Promise<void> {
   // The features that this page has loaded take part through these hooks.
   const hooks = client.features?.extensions
   const getStorage = (feature: string) => storageOfFeature(storage, feature, client.parts.network)
 
   const deadlineMs = nowMs() + timeoutMs
-
-  // `flush` sends stored work. We need not wait long for it, because the loop below watches the
-  // storage. `flushReceipts` tells other peers that their mail has arrived. The loop cannot see
-  // that, so it gets the whole timeout here.
-  await Promise.all([
-    waitBestEffort(hooks?.flush?.(), Math.min(OPTIONAL_STEP_TIMEOUT_MS, timeoutMs)),
-    waitBestEffort(hooks?.flushReceipts?.(), timeoutMs),
-  ])
+  await flushFeatures(hooks, timeoutMs)
 
   let unsent: string[]
   do {
@@ -64,6 +51,20 @@ export async function waitUntilSent(
   })
 }
 
+function defaultTimeoutMs(): number {
+  return globalThis.navigator?.onLine === false ? OFFLINE_TIMEOUT_MS : SIGN_OUT_TIMEOUT_MS
+}
+
+function flushFeatures(hooks: SignOutHooks | undefined, timeoutMs: number): Promise<unknown> {
+  return Promise.all([
+    // Sends the stored work. A short wait is enough, because we watch the storage afterwards.
+    waitBestEffort(hooks?.flush?.(), Math.min(OPTIONAL_STEP_TIMEOUT_MS, timeoutMs)),
+    // Tells other peers that their mail has arrived. The storage does not show whether these
+    // receipts have been sent, so they get the whole timeout.
+    waitBestEffort(hooks?.flushReceipts?.(), timeoutMs),
+  ])
+}
+
 /** Resolves to one phrase for each kind of unsent work, such as 'edits to 2 documents'. */
 async function describeUnsentWork(
   hooks: SignOutHooks | undefined,
@@ -79,22 +80,26 @@ async function describeUnsentWork(
 }
 
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
-  // Unsent edits are stored below `pending/<document id>/`. Those that a feature has marked as its
-  // own bookkeeping are not worth waiting for.
-  const pending = await documents.list('pending/')
+  // Edits that a feature has marked as its own bookkeeping are not worth waiting for.
+  const pending = await documents.list(UNSENT_EDITS_FOLDER)
   const edits = pending.filter(([key]) => !key.includes(BOOKKEEPING_MARK))
-  const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))
+  const documentIds = new Set(edits.map(([key]) => documentIdInKey(key)))
 
-  // `openMailHistory()` stores conversations as documents, which `history/<document id>` marks. The
-  // user does not know them as documents, so we describe them separately.
-  const histories = await documents.list('history/')
-  const unsentHistories = histories.filter(([key]) => documentIds.has(key.split('/')[1]))
+  // `openMailHistory()` stores conversations as documents. The user does not know them as
+  // documents, so we describe them separately.
+  const histories = await documents.list(MAIL_HISTORIES_FOLDER)
+  const unsentHistories = histories.filter(([key]) => documentIds.has(documentIdInKey(key)))
   const editedCount = documentIds.size - unsentHistories.length
 
   return [
     ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
     ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
   ]
+}
+
+/** The key has the form `<folder>/<document id>`, which more segments may follow. */
+function documentIdInKey(key: string): string | undefined {
+  return key.split('/')[1]
 }
 
 /** This page has no mail feature, but another page of the site may have left messages behind. */

@@ -2,8 +2,12 @@
 // time, and its *term* is the time at which it connected. This class reports each member's time to
 // protocol/core/room/host-election.ts, and turns the result into the object for the application.
 //
-// A member that loses its socket *resigns*: it withdraws as a candidate, whether or not it is the
-// host at the moment.
+// The election hears of a lost socket in three ways:
+//
+//   interrupted   We have lost our own socket, and so hear nothing more from the edge.
+//   resignation   A member has noticed its own loss, which takes a few seconds, and has withdrawn
+//                 as a candidate. It tells the others over its direct links.
+//   disconnected  The edge has noticed a member's loss, which can take 30 seconds.
 
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
@@ -36,17 +40,17 @@ export class HostTracker {
     this.#callbacks = callbacks
   }
 
-  /** Called when a member arrives, loses its socket, or returns. The server is never the host. */
+  /** The edge reports a member's arrival, lost socket or return. The server is never the host. */
   onMemberChanged({ connectionId, connectedAtMs, access }: KnownMember): void {
     if (!isServerUser(access)) {
-      this.#setCandidate(connectionId, connectedAtMs)
+      this.#reportConnection(connectionId, connectedAtMs)
     }
   }
 
   onMemberLeft({ connectionId }: KnownMember): void {
     // When our own connection ends, all members depart, which must not make us the host.
     if (this.#connection.machine.state !== 'ended') {
-      this.#setCandidate(connectionId, NOT_CONNECTED)
+      this.#dispatch({ kind: 'disconnected', member: connectionId })
     }
   }
 
@@ -58,7 +62,7 @@ export class HostTracker {
   /** Called when we have entered the room, also after a reconnect. We are a candidate too. */
   onSelfEntered(): void {
     this.connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? NOT_CONNECTED
-    this.#setCandidate(this.#ownConnectionId, this.connectedAtMs)
+    this.#reportConnection(this.#ownConnectionId, this.connectedAtMs)
     this.#dispatch({ kind: 'entered' })
   }
 
@@ -67,8 +71,8 @@ export class HostTracker {
     this.#dispatch({ kind: 'interrupted' })
     this.onResigned(this.#ownConnectionId, this.connectedAtMs)
 
-    // If we are still the host after that, there is no successor. `room.host` then keeps naming us,
-    // but `isSelf` tells the application to act as the host, which it must not do while offline.
+    // If we are still the host after that, there is no successor. `room.host` then keeps naming us.
+    // The application must not act as the host while it is offline, so we clear `isSelf`.
     if (this.host?.isSelf) {
       this.#setHost({ ...this.host, isSelf: false })
     }
@@ -78,7 +82,7 @@ export class HostTracker {
     return this.#self.endpoint.connectionId
   }
 
-  #setCandidate(connectionId: string, connectedAtMs: number): void {
+  #reportConnection(connectionId: string, connectedAtMs: number): void {
     if (connectedAtMs === NOT_CONNECTED) {
       this.#dispatch({ kind: 'disconnected', member: connectionId })
     } else {

@@ -20,7 +20,7 @@ import { waitUntilSaved } from './wait-until-saved.ts'
 
 /** What the upload queue stores for us beside a message's files, as the `note` of its entry. */
 interface MessageNote {
-  /** It has references in place of the files. */
+  /** The message's content, with references in place of the files. */
   readonly content: unknown
   readonly userIds: readonly string[]
   readonly writtenAtMs: number
@@ -30,7 +30,7 @@ interface MessageNote {
 
 interface AddOptions {
   readonly ttlMs: number | undefined
-  /** Gets the content with references in place of the files. If it rejects, nothing is stored. */
+  /** Is called with the content as it will be mailed. If it rejects, nothing is stored. */
   check(withReferences: unknown): Promise<void>
 }
 
@@ -77,6 +77,7 @@ export class FileOutbox {
     const writtenAtMs = wallClockMs()
     const files = findFiles(content, isBlob)
 
+    // The recipient downloads each file whole, and by default refuses a larger one.
     if (files.some(({ size }) => size > DOWNLOAD_BYTES_DEFAULT)) {
       throw new WaypostError('too-large', `a file is larger than ${DOWNLOAD_BYTES_DEFAULT} bytes`, {
         hint: 'Send it to a peer who is online with `sendFile`.',
@@ -103,7 +104,8 @@ export class FileOutbox {
     const keys = message.note.userIds.map((userId) => messageKey(message, userId))
     const progress = Math.floor(fraction * PROGRESS_STEPS) / PROGRESS_STEPS
 
-    if (keys.some((key) => this.getProgress(key) !== progress)) {
+    const hasChanged = keys.some((key) => this.getProgress(key) !== progress)
+    if (hasChanged) {
       this.#upload = { keys, progress }
       this.#onProgress()
     }
@@ -124,7 +126,8 @@ export class FileOutbox {
     const messages = await this.#queue.list()
     messages.sort((one, other) => one.note.writtenAtMs - other.note.writtenAtMs)
 
-    // A page may have crashed before it saved these in the document.
+    // A page may have crashed before it saved these in the document. Adding a message that is
+    // already there is no edit, so it does not trigger `#sendAll` again.
     for (const message of messages) {
       this.#addToHistory(message)
     }
@@ -136,7 +139,10 @@ export class FileOutbox {
     }
   }
 
-  /** Resolves when the message has been mailed, has failed or is deleted, for each recipient. */
+  /**
+   * Resolves when the message has been mailed, has failed or is deleted, for each recipient.
+   * Rejects during an outage, so that `#sendAll` runs again.
+   */
   async #send(message: QueuedMessage): Promise<void> {
     const getWaitingUsers = () =>
       message.note.userIds.filter((userId) => this.#store.isPending(messageKey(message, userId)))
@@ -150,7 +156,11 @@ export class FileOutbox {
         this.#setProgress(message, fraction),
       )
     } catch (error) {
-      this.#failUnlessInterrupted(message, getWaitingUsers(), error)
+      if (this.#shouldRetry(error)) {
+        throw error
+      }
+
+      this.#markFailed(message, getWaitingUsers(), error)
       return
     }
 
@@ -158,7 +168,11 @@ export class FileOutbox {
       try {
         await this.#mail(message, userId)
       } catch (error) {
-        this.#failUnlessInterrupted(message, [userId], error)
+        if (this.#shouldRetry(error)) {
+          throw error
+        }
+
+        this.#markFailed(message, [userId], error)
       }
     }
   }
@@ -180,12 +194,12 @@ export class FileOutbox {
     await sending.catch(ignoreIfSentLater)
   }
 
-  /** An outage is no failure. We throw it, so that `#sendAll` runs again and retries. */
-  #failUnlessInterrupted(message: QueuedMessage, userIds: readonly string[], error: unknown): void {
-    if (isInterruption(error) || this.#document.signal.aborted) {
-      throw error
-    }
+  /** After an outage, or if the history has been closed, the message stays in the queue. */
+  #shouldRetry(error: unknown): boolean {
+    return isInterruption(error) || this.#document.signal.aborted
+  }
 
+  #markFailed(message: QueuedMessage, userIds: readonly string[], error: unknown): void {
     for (const userId of userIds) {
       this.#store.markFailed(messageKey(message, userId), error as WaypostError)
     }

@@ -1,18 +1,43 @@
-// Parts of the responses to GET /v1/bootstrap and GET /v1/turn, which the Worker writes and clients
-// read.
+// The responses to GET /v1/bootstrap and GET /v1/turn, which the Worker writes, followed by the
+// parsers with which clients check their parts.
 
-import type { RoomConfig } from '../room/server/config.ts'
 import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
 import type { Region } from './regions.ts'
 
-/**
- * An edge that peers have recommended. Clients use such an edge only when no other edge responds.
- */
-export interface ReferredEdge {
-  readonly url: string
-  /** Some of the peers that recommended this edge, oldest first. */
-  readonly referrers: readonly string[]
-  readonly referredAtMs: number
+/** The response to GET /v1/bootstrap. Features of the edge may add further fields. */
+export interface BootstrapResponse {
+  readonly version: { readonly software: string; readonly wire: number }
+  readonly network: string
+  /** Who may connect: everyone, users with a token, or users that the `authorize` hook allows. */
+  readonly access: string
+  /** The caller's region, if the edge knows it. */
+  readonly region?: Region | undefined
+  /** Only the STUN servers. */
+  readonly iceServers: readonly IceServer[]
+  /** Despite its name, this lists the edges that the caller may use, best first. */
+  readonly relays: readonly AdvertisedEdge[]
+  /** Present if GET /v1/turn returns additional ICE servers. */
+  readonly turn?: true | undefined
+  /** Present if the edge has an ADMIN_TOKEN. */
+  readonly admin?: true | undefined
+  readonly paths: PathInfo
+  /** What the caller signs to be admitted. */
+  readonly challenge: string
+  /** The proof of work that admission requires, as the number of zero bits per puzzle. */
+  readonly difficulty: number
+  readonly limits: AnnouncedLimits
+}
+
+/** The limits that apply in the edge's rooms. */
+export interface AnnouncedLimits {
+  readonly messageBytesMax: number
+  readonly metadataBytesMax: number
+  readonly roomPeersMax: number
+  readonly presenceTimeoutMs: number
+  readonly tokensPerSecond: number
+  readonly tokensBurst: number
+  readonly bytesPerSecond: number
+  readonly bytesBurst: number
 }
 
 /** An RTCIceServer, without the browser's types. */
@@ -22,7 +47,6 @@ export interface IceServer {
   readonly credential?: string
 }
 
-/** An edge that clients may use. The bootstrap response lists these under `relays`. */
 export interface AdvertisedEdge {
   readonly url: string
   readonly region?: Region
@@ -82,22 +106,6 @@ export interface TurnCredentials {
   readonly lifetimeMs: number | null
 }
 
-/** Returns the limits that the edge announces to its clients. */
-export function bootstrapLimits(
-  config: RoomConfig,
-  sizeLimits: { messageBytesMax: number; metadataBytesMax: number },
-) {
-  return {
-    ...sizeLimits,
-    roomPeersMax: config.peersMax,
-    presenceTimeoutMs: config.presenceTimeoutMs,
-    tokensPerSecond: config.tokens.perSecond,
-    tokensBurst: config.tokens.burst,
-    bytesPerSecond: config.bytes.perSecond,
-    bytesBurst: config.bytes.burst,
-  }
-}
-
 /** Returns undefined unless the value is a list of ICE servers with valid URLs. */
 export function parseIceServers(value: unknown): readonly IceServer[] | undefined {
   if (!Array.isArray(value)) {
@@ -119,6 +127,7 @@ export function parseTurnServers(value: unknown): readonly TurnServer[] {
   )
 }
 
+/** Returns the default prices if the value has no valid ones. */
 export function parsePathInfo(value: unknown): PathInfo {
   const { centsMax, turnCents, site } = (value ?? {}) as Record<string, unknown>
   if (typeof centsMax !== 'number' || typeof turnCents !== 'number') {
@@ -128,6 +137,7 @@ export function parsePathInfo(value: unknown): PathInfo {
   return typeof site === 'string' ? { centsMax, turnCents, site } : { centsMax, turnCents }
 }
 
+/** Returns undefined if the edge collects no statistics, or if the value is malformed. */
 export function parseAttemptInfo(value: unknown): AttemptInfo | undefined {
   const { ticket, rarelyWorking } = (value ?? {}) as Record<string, unknown>
   if (typeof ticket !== 'string' || !Array.isArray(rarelyWorking)) {

@@ -1,8 +1,8 @@
 // Encrypts acknowledgements with the key that came with the acknowledged messages.
 //
-// Ordinary messages are encrypted in a double ratchet session (ratchet.ts). Acknowledgements are
-// not, so they cost no key encapsulation and remain readable when either side has dropped its
-// sessions. To an observer, the result has the same size and unencrypted fields as any other
+// Ordinary messages are encrypted in a double ratchet session (ratchet.ts). Acknowledgements need
+// no session, so they cost no key encapsulation and remain readable when either side has dropped
+// its sessions. To an observer, the result has the same size and unencrypted fields as any other
 // envelope.
 
 import { equalMacs } from '../../core/crypto/equal-macs.ts'

@@ -76,8 +76,8 @@ export class Admission {
     }
 
     // The timestamp may be too old or too far ahead, and both are called `stale`. We check it
-    // first, because we may refuse the certificate of a publisher whose clock is ahead, and would
-    // then keep asking for that certificate.
+    // before asking for a certificate, because we may refuse the certificate of a publisher whose
+    // clock is ahead, and would then keep asking for it.
     const timeMs = messageTimeMs(id, nowMs)
     if (!isRelayable(timeMs, nowMs)) {
       return refuse(id, 'stale')

@@ -5,15 +5,11 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import {
-  type AdvertisedEdge,
-  bootstrapLimits,
-  type PathInfo,
-} from '../../../protocol/core/edge/bootstrap.ts'
+import type { AdvertisedEdge, AnnouncedLimits, BootstrapResponse, PathInfo } from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import type { NamedEdge } from '../../../protocol/core/edge/settings/edge-list.ts'
-import { roomConfig } from '../../../protocol/core/room/server/config.ts'
+import { type RoomConfig, roomConfig } from '../../../protocol/core/room/server/config.ts'
 import { METADATA_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
 import { CLOUDFLARE_TURN_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
@@ -27,10 +23,6 @@ import * as s from '../schema.ts'
 import { hasTurn, stunOnly } from '../turn/provider.ts'
 
 const REGION_SCHEMA = s.oneOf(REGIONS)
-const MESSAGE_SIZE_LIMITS = {
-  messageBytesMax: MESSAGE_BYTES_MAX,
-  metadataBytesMax: METADATA_BYTES_MAX,
-}
 /** The weight of this edge, and of any other for which the setting EDGES gives none. */
 const DEFAULT_WEIGHT = 1
 /**
@@ -133,7 +125,7 @@ async function serveBootstrap(c: EdgeContext): Promise<Response> {
   ])
 
   // JSON leaves out the fields that are undefined.
-  const body = {
+  const body: BootstrapResponse = {
     version: { software: VERSION, wire: WIRE_VERSION },
     network: c.get('network'),
     access: accessMode(c),
@@ -144,10 +136,23 @@ async function serveBootstrap(c: EdgeContext): Promise<Response> {
     admin: ADMIN_TOKEN === undefined ? undefined : true,
     paths,
     ...challenge,
-    limits: bootstrapLimits(roomConfig(c.env), MESSAGE_SIZE_LIMITS),
+    limits: announcedLimits(roomConfig(c.env)),
   }
 
   return c.json(Object.assign(body, ...featureFields))
+}
+
+function announcedLimits(config: RoomConfig): AnnouncedLimits {
+  return {
+    messageBytesMax: MESSAGE_BYTES_MAX,
+    metadataBytesMax: METADATA_BYTES_MAX,
+    roomPeersMax: config.peersMax,
+    presenceTimeoutMs: config.presenceTimeoutMs,
+    tokensPerSecond: config.tokens.perSecond,
+    tokensBurst: config.tokens.burst,
+    bytesPerSecond: config.bytes.perSecond,
+    bytesBurst: config.bytes.burst,
+  }
 }
 
 /** Returns what a client needs to choose paths for its links: their costs, and its site id. */

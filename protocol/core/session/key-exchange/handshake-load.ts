@@ -60,7 +60,7 @@ export class HandshakeLoad {
    * A stricter test than `mayBeQueued`: we must also be busy ourselves. The message, or the answer
    * to it, is then probably queued behind our own handshakes.
    */
-  isBehindOurOwn(sentAtMs: number, nowMs: number): boolean {
+  isBehindOurHandshakes(sentAtMs: number, nowMs: number): boolean {
     return nowMs < this.#busyUntilMs && this.mayBeQueued(nowMs - sentAtMs)
   }
 }

@@ -7,7 +7,7 @@
 // message may merely be delayed.
 //
 // A `Task` is our side of one handshake. Its cryptography runs elsewhere, and reports back through
-// `onResult`. `task.send` sends a message and schedules a retry, while `task.transmit` only sends.
+// `onResult`. `task.send` sends a message and schedules a retry, unlike `task.sendOnce`.
 //
 // When a peer enters a room, the edge can pass its M1 to all members at once. That M1 is a *hello*.
 // The peer continues it only if it later dials on that path.
@@ -118,9 +118,14 @@ export class Handshakes {
       return existing.task.receive(m1)
     }
 
-    // If both sides have dialled, the winner ignores the loser's M1, and the loser abandons its own
-    // dial. Both handshakes run if the winner's M1 seems to be lost, or if they took different
-    // paths.
+    // If we are dialling too, the tie-break decides which handshake continues:
+    //
+    //   we win, and our M1 may still arrive   ours: we ignore the peer's M1, on any path
+    //   we win, but our M1 seems to be lost   both
+    //   we lose, on the same path             the peer's: we abandon our dial
+    //   we lose, on another path              both
+    //
+    // If both continue, `#completeDial` makes sure that the peers end up with the same keys.
     const dial = this.#dial
     if (dial !== undefined && this.#winsTies && dial.tries <= CROSSED_DIAL_TRIES) {
       return
@@ -151,7 +156,7 @@ export class Handshakes {
   /** Handles the result of one of `tasks`. */
   onResult(task: Task, result: TaskResult, nowMs: number): void {
     if (result.kind === 'resendReply') {
-      task.transmit(result.reply)
+      task.sendOnce(result.reply)
     } else if (task === this.#dial) {
       this.#onDialResult(task, result, nowMs)
     } else if (task !== this.#unconfirmedDial?.task) {
@@ -180,10 +185,10 @@ export class Handshakes {
 
   /** Sends M3, and keeps the task, because the peer repeats its M2 if M3 is lost. */
   #completeDial(task: Task, m3: Uint8Array, nowMs: number): void {
-    task.transmit(m3)
+    task.sendOnce(m3)
 
-    // If both handshakes finish at once, both peers must end up with the winner's keys. So the
-    // winner drops the peer's handshakes. The loser keeps answering, and so ends up with them too.
+    // If both handshakes finish at once, both peers must end up with the keys of the winner's dial.
+    // So the winner stops answering, while the loser goes on to complete the winner's handshake.
     if (this.#winsTies) {
       this.#endAllAnswers()
     }
@@ -236,7 +241,8 @@ export class Handshakes {
 
   /** Resends our unanswered M1, or after several tries starts afresh in another shared room. */
   #retryDial(dial: Task, nowMs: number): void {
-    // We rotate towards older rooms. From the oldest, `at(-1)` wraps around to the newest.
+    // `relays` has one path for each shared room. We rotate towards older rooms, and from the
+    // oldest, `at(-1)` wraps around to the newest.
     const { relays } = this.#paths
     const nextPath = relays.at(relays.indexOf(dial.path) - 1) ?? dial.path
 
@@ -273,13 +279,13 @@ export class Handshakes {
     }
 
     const { task, m3, establishedAtMs } = this.#unconfirmedDial
-    if (task.path.load?.isBehindOurOwn(establishedAtMs, nowMs)) {
+    if (task.path.load?.isBehindOurHandshakes(establishedAtMs, nowMs)) {
       task.dueAtMs = nowMs + M3_REPEAT_MS
       return
     }
 
     task.dueAtMs = undefined
-    task.transmit(m3)
+    task.sendOnce(m3)
   }
 
   // ---- ending handshakes ------------------------------------------------------------------------

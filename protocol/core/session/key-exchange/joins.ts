@@ -102,7 +102,7 @@ export class Joins {
     this.end(task)
 
     if ('reply' in result && result.reply !== undefined) {
-      task.transmit(result.reply)
+      task.sendOnce(result.reply)
     }
 
     if (result.kind !== 'joined') {

@@ -50,12 +50,12 @@ export class Task {
     // If we have sent it before, that copy may still be queued behind our handshakes with the other
     // members. Another one would only lengthen the queue, so we wait instead.
     const { firstSentAtMs, path } = this
-    if (firstSentAtMs !== undefined && path.load?.isBehindOurOwn(firstSentAtMs, nowMs)) {
+    if (firstSentAtMs !== undefined && path.load?.isBehindOurHandshakes(firstSentAtMs, nowMs)) {
       return this.postpone(nowMs)
     }
 
     this.markSent(message, nowMs)
-    this.transmit(message)
+    this.sendOnce(message)
   }
 
   resend(nowMs: number): void {
@@ -83,7 +83,7 @@ export class Task {
   }
 
   /** Sends a message once, and schedules no repetition. */
-  transmit(bytes: Uint8Array): void {
+  sendOnce(bytes: Uint8Array): void {
     this.#emit({ kind: 'transmit', pathId: this.path.id, bytes })
   }
 
