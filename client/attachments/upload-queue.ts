@@ -10,7 +10,13 @@ import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type FeatureHost, getFeatureHost, QUEUED_UPLOADS_FOLDER, type Storage, type Waypost } from '../core/index.ts'
+import {
+  type FeatureHost,
+  getFeatureHost,
+  QUEUED_UPLOADS_FOLDER,
+  type Storage,
+  type Waypost,
+} from '../core/index.ts'
 import type { Attachment } from './api.ts'
 import { withinLimits } from './call-limits.ts'
 import { chunkUpload, request } from './requests.ts'

@@ -59,7 +59,16 @@ export { meet } from './host/meet.ts'
 export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './host/room-access.ts'
 
 // Storage.
-export { BOOKKEEPING_MARK, MAIL_HISTORIES_FOLDER, OUTGOING_MAIL_FOLDER, QUEUED_UPLOADS_FOLDER, UNSENT_EDITS_FOLDER, type Storage, storageBelow, withLock } from './identity/storage.ts'
+export {
+  BOOKKEEPING_MARK,
+  MAIL_HISTORIES_FOLDER,
+  OUTGOING_MAIL_FOLDER,
+  QUEUED_UPLOADS_FOLDER,
+  UNSENT_EDITS_FOLDER,
+  type Storage,
+  storageBelow,
+  withLock,
+} from './identity/storage.ts'
 
 // The edge, and the errors for its responses and for refused sockets.
 export type { EdgeAccess } from './host/edge-access.ts'

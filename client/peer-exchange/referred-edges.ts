@@ -3,12 +3,12 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
-import type { ReferredEdge } from '../../protocol/peer-exchange/edge-table.ts'
 import {
   EDGE_REFERRERS_MAX,
   REFERRED_EDGE_RETENTION_MS,
   REFERRED_EDGES_STORED_MAX,
 } from '../../protocol/core/failover/limits.ts'
+import type { ReferredEdge } from '../../protocol/peer-exchange/edge-table.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
 import { getEdges, normalizeEdgeUrl } from '../core/internals.ts'
 

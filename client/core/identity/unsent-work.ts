@@ -7,7 +7,15 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
 import type { SignOutClient, SignOutHooks } from './open-identity.ts'
-import { BOOKKEEPING_MARK, MAIL_HISTORIES_FOLDER, OUTGOING_MAIL_FOLDER, QUEUED_UPLOADS_FOLDER, UNSENT_EDITS_FOLDER, type Storage, storageOfFeature } from './storage.ts'
+import {
+  BOOKKEEPING_MARK,
+  MAIL_HISTORIES_FOLDER,
+  OUTGOING_MAIL_FOLDER,
+  QUEUED_UPLOADS_FOLDER,
+  type Storage,
+  storageOfFeature,
+  UNSENT_EDITS_FOLDER,
+} from './storage.ts'
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits

@@ -5,7 +5,12 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import type { AdvertisedEdge, AnnouncedLimits, BootstrapResponse, PathInfo } from '../../../protocol/core/edge/bootstrap.ts'
+import type {
+  AdvertisedEdge,
+  AnnouncedLimits,
+  BootstrapResponse,
+  PathInfo,
+} from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import type { NamedEdge } from '../../../protocol/core/edge/settings/edge-list.ts'
