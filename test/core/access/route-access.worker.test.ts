@@ -368,10 +368,10 @@ describe("a route for another library's clients", () => {
     const [one, other] = [await from('192.0.2.1'), await from('192.0.2.2')]
     expect(one).toMatchObject({
       access: undefined,
-      client: { untilMs: undefined, peer: one.client.address },
+      socketCaller: { untilMs: undefined, peer: one.socketCaller.address },
     })
-    expect(one.client.peer).not.toBe(other.client.peer)
-    expect((await call(rule)).compat.client.peer).toBeUndefined()
+    expect(one.socketCaller.peer).not.toBe(other.socketCaller.peer)
+    expect((await call(rule)).compat.socketCaller.peer).toBeUndefined()
   })
 
   it("refuses a token on an open edge, unless it may be the library's own", async () => {
@@ -419,7 +419,7 @@ describe("a route for another library's clients", () => {
         await withToken({ expiresAt: new Date((startS + lifetimeS) * 1_000) }),
       )
 
-      return (compat.client.untilMs ?? 0) / 1_000 - startS
+      return (compat.socketCaller.untilMs ?? 0) / 1_000 - startS
     }
 
     expect(await secondsOf(600)).toBe(600)
