@@ -15,17 +15,21 @@ interface StopOptions {
 /** Resolves when the process is told to stop, or when its parent exits. */
 export function stopSignal({ outlivesParent, ignoresRepeats }: StopOptions = {}): Promise<void> {
   return new Promise((resolve) => {
-    for (const signal of STOP_SIGNALS) {
-      if (ignoresRepeats) {
-        process.on(signal, () => resolve())
-      } else {
-        process.once(signal, () => resolve())
-      }
+    const isRunByNpm = process.env.npm_command !== undefined
+    const stopWatchingParent = !outlivesParent || isRunByNpm ? onParentExit(resolve) : undefined
+
+    // Ctrl-C often ends the parent too, which is then not the reason for stopping.
+    const onSignal = () => {
+      stopWatchingParent?.()
+      resolve()
     }
 
-    const isRunByNpm = process.env.npm_command !== undefined
-    if (!outlivesParent || isRunByNpm) {
-      onParentExit(resolve)
+    for (const signal of STOP_SIGNALS) {
+      if (ignoresRepeats) {
+        process.on(signal, onSignal)
+      } else {
+        process.once(signal, onSignal)
+      }
     }
   })
 }
@@ -34,9 +38,10 @@ const PARENT_CHECK_MS = 250
 
 /**
  * npm does not forward SIGTERM to the command that it runs, so a long-running command also has to
- * watch its parent process.
+ * watch its parent process. The listener must stop the command. Returns a function that ends the
+ * watch.
  */
-export function onParentExit(listener: () => void): void {
+export function onParentExit(listener: () => void): () => void {
   const parent = process.ppid
   const timer = setInterval(() => {
     if (process.ppid === parent) {
@@ -44,8 +49,10 @@ export function onParentExit(listener: () => void): void {
     }
 
     clearInterval(timer)
+    console.error('Stopping, because the process that started this command has ended.')
     listener()
   }, PARENT_CHECK_MS)
 
   timer.unref()
+  return () => clearInterval(timer)
 }
