@@ -74,6 +74,16 @@ it('refuses to send a message that its own schema would hide', async () => {
   expect(ada.contents()).toEqual([])
 })
 
+it('names the first field that does not match, and has all issues as the cause', async () => {
+  const issues = [{ message: 'too long', path: ['cards', { key: 0 }, 'text'] }, { message: 'odd' }]
+  const dee = await open('dee', { '~standard': { validate: () => ({ issues }) } })
+
+  await expect(dee.send({}, 'ada')).rejects.toMatchObject({
+    message: 'history.send: the content does not match the schema (cards.0.text: too long)',
+    cause: issues,
+  })
+})
+
 it('sends nothing if the history closes while an asynchronous schema is running', async () => {
   const [ada, dee] = [await open('ada'), await open('dee', ASYNC_TEXT)]
 

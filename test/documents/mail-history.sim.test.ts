@@ -212,6 +212,22 @@ it('skips the sender in a list on the channel too, and fails if nobody else is l
   expect(linesOf(bob.history)).toEqual(['from ada: Lunch? (unread)'])
 })
 
+it('refuses a message to the user themselves, and does not list it', async () => {
+  const { tab, history } = await open('ada')
+  const self = { userId: 'ada' }
+  const refusal = { code: 'not-allowed', hint: expect.stringContaining('another user') }
+
+  for (const content of ['Note', [new Blob(['photo'])]]) {
+    for (const to of [self, [self, self]]) {
+      const sending = tab.run(() => history.send(content as string, { to }))
+      await expect(sending).rejects.toMatchObject(refusal)
+    }
+  }
+
+  await team.advance(MINUTE)
+  expect(history.messages).toEqual([])
+})
+
 /** Returns Ada, who knows Bob's keys. Bob's only tab is closed. */
 async function openWithAbsentRecipient() {
   const [ada, bob] = [await open('ada'), await open('bob')]

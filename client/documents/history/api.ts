@@ -8,7 +8,8 @@ import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
 export interface MailHistoryOptions<Content, Validator = unknown> extends CallOptions {
   /**
    * The channel's schema. Stored messages that do not match it are listed only in `invalid`, and
-   * `send()` rejects with a `TypeError` for such content.
+   * `send()` rejects with a `TypeError` for such content. Its `cause` has all of the schema's
+   * issues.
    */
   readonly schema?: Schema<Content> & Validator
 }
@@ -103,7 +104,8 @@ export interface MailHistory<Content = unknown, Input = Content>
    * stored the files. It is sent after their upload, which counts towards its `ttlMs`.
    *
    * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
-   * With files, it throws only `too-large` above 64 MiB, and `storage-failed`.
+   * With files, it throws only `too-large` above 64 MiB, and `storage-failed`. A message to nobody
+   * but this user always rejects with `not-allowed`, and is not listed.
    * @example
    * const history = await openMailHistory<string>(waypost, 'dm')
    * await history.send('Lunch?', { to: { userId: 'bob' } })

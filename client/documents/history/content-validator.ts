@@ -5,10 +5,29 @@ import { oncePerMicrotask, type Schema } from '../../core/index.ts'
 import { runSchema, type SchemaResult } from '../../core/internals.ts'
 import type { ListedMessage } from './store.ts'
 
+/** One problem, as a Standard Schema reports it. */
+interface Issue {
+  readonly message?: string
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[]
+}
+
+/** Returns a text such as "tags.0: expected a string". A schema may have thrown any value. */
+function describeIssue(issue: Issue | undefined): string {
+  const message = issue?.message ?? 'invalid value'
+  const path = Array.isArray(issue?.path) ? issue.path : []
+  const field = Array.from(path, (segment) => String(segment?.key ?? segment)).join('.')
+
+  return field === '' ? message : `${field}: ${message}`
+}
+
 function throwIfInvalid({ issues }: SchemaResult): void {
-  if (issues !== undefined) {
-    throw new TypeError('history.send: the content does not match the schema', { cause: issues })
+  if (issues === undefined) {
+    return
   }
+
+  const firstIssue = describeIssue((issues as readonly Issue[] | null)?.[0])
+  const problem = `history.send: the content does not match the schema (${firstIssue})`
+  throw new TypeError(problem, { cause: issues })
 }
 
 export class ContentValidator {

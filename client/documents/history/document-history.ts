@@ -6,7 +6,7 @@
 // files, and file-copies.ts keeps those files from expiring.
 
 import { ATTACHMENT_TTL_MAX_MS } from '../../../protocol/attachments/limits.ts'
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type Channel,
   checkDuration,
@@ -150,8 +150,15 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     checkDuration('history.send: ttlMs', ttlMs, ATTACHMENT_TTL_MAX_MS)
     this.#document.signal.throwIfAborted()
 
+    const others = recipients.filter(({ userId }) => userId !== this.#host.waypost.userId)
+    if (others.length === 0 && recipients.length > 0) {
+      throw new WaypostError('not-allowed', 'history.send: a user cannot write to themselves', {
+        hint: "Name another user in `to`. Keep a user's own notes in a document.",
+      })
+    }
+
     if (findFiles(content, isBlob).length > 0) {
-      const userIds = recipients.map(({ userId }) => userId)
+      const userIds = others.map(({ userId }) => userId)
       return this.#sendWithFiles(content, userIds, ttlMs)
     }
 
@@ -164,10 +171,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     if (Array.isArray(to)) {
       const sendTo = (user: To) => this.#mail(content, user as User, ttlMs)
-      const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
 
-      // This skips the sender, and rejects with one error that lists the recipients who failed.
-      await sendToEach(recipients, sendTo, isSelf)
+      // This rejects with one error that lists the recipients who failed.
+      await sendToEach(others, sendTo)
     } else {
       await this.#mail(content, to as User, ttlMs)
     }
@@ -181,11 +187,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #sendWithFiles(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
-    const distinct = [...new Set(userIds)]
-    const others = distinct.filter((userId) => userId !== this.#host.waypost.userId)
-
-    // We skip the sender, unless the message would then silently go to nobody.
-    const recipients = others.length > 0 ? others : distinct
+    const recipients = [...new Set(userIds)]
     const check = async (withReferences: unknown) => this.#validator.checkOutgoing(withReferences)
     return this.#fileOutbox.add(content, recipients, { ttlMs, check })
   }
