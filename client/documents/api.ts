@@ -207,7 +207,10 @@ export interface DocumentVersion {
 /** The events of a shared document. */
 export interface DocumentEvents<Presence extends object = DeclaredPresence>
   extends PresenceEvents<Partial<Presence>> {
-  /** `role`, `saved` or `error` changed. */
+  /**
+   * `role`, `saved` or `error` changed. A document that has closed because the user lost access
+   * still saves edits on the device, so it emits this event until you call `close()`.
+   */
   status(document: SharedDocument<Presence>): void
   /** The list of members changed. */
   members(members: DocumentMember[]): void

@@ -18,10 +18,20 @@ export function createHandle(
   const { document, registry } = engine
   const stopFollowingRoom = room && closeWithRoom(room, lifetime)
 
+  // A document that has only stopped syncing still saves edits, so `saved` goes on changing.
+  const { listeners } = lifetime
+  const stopReportingStatus = document.on('status', () => listeners.emit('status', handle))
+  lifetime.addCleanup(() => {
+    if (!document.hasStoppedSyncing) {
+      stopReportingStatus()
+    }
+  })
+
   // Only the application's own call rejects if edits were lost. When we close the lifetime by
   // ourselves, nobody could catch that error, so `waypost.close()` reports the loss later.
   const close = async () => {
     stopFollowingRoom?.()
+    stopReportingStatus()
     await lifetime.close()
 
     const loss = registry.unsavedEdits.take(document.id)
@@ -33,8 +43,6 @@ export function createHandle(
   const api = createDocumentApi(toSource(engine), lifetime)
   const handle: SharedDocument = lifetime.expose(api, close)
 
-  const { listeners } = lifetime
-  lifetime.addCleanup(document.on('status', () => listeners.emit('status', handle)))
   lifetime.addCleanup(document.on('members', (members) => listeners.emit('members', members)))
 
   return handle

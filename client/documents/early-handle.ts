@@ -156,6 +156,7 @@ export class EarlyHandle implements DocumentSource {
   ) => {
     if (local && !this.#hasLostEdit) {
       this.#hasLostEdit = true
+      this.#reportStatus()
       reportUncaught(this.#stateAndEvents.closedError())
     }
   }
@@ -166,10 +167,12 @@ export class EarlyHandle implements DocumentSource {
     return `${role} ${saved} ${error?.code}`
   }
 
+  /** This goes on in the state `closed`, because edits may be saved until we are released. */
   #reportStatus(): void {
-    if (this.#statusFingerprint !== this.#reportedFingerprint) {
+    const isReleased = this.#stateAndEvents.whenReleased !== undefined
+    if (!isReleased && this.#statusFingerprint !== this.#reportedFingerprint) {
       this.#reportedFingerprint = this.#statusFingerprint
-      this.#stateAndEvents.emit('status', this.api)
+      this.#lifetime.listeners.emit('status', this.api)
     }
   }
 

@@ -275,6 +275,7 @@ export class SyncedDocument extends DocumentStatus {
 
     this.doc.once('update', () => {
       this.wasEditedAfterClosing = true
+      this.#listeners.emit('status')
     })
     onDetached?.()
 

@@ -50,6 +50,43 @@ it('has no role while the room refuses the user, and keeps the edits until it re
   expect((await openBoard(await tab.reload())).role).toBe('write')
 })
 
+it('goes on reporting where the edits are after a removal, until it is closed', async () => {
+  const team = await startTeam()
+  const access = { rooms: ['board'] }
+  const tab = await team.device('dee').open({ access })
+  const board = await tab.run((waypost) =>
+    team.sdk.openDocument(waypost, { room: 'board' }, PASSWORD),
+  )
+  await tab.run(() => board.sync())
+
+  // Like `useDocument`, we read `saved` only when there is an event.
+  const shown: string[] = []
+  for (const event of ['state', 'status'] as const) {
+    await tab.run(() => board.on(event, () => shown.push(board.saved)))
+  }
+
+  tab.device.goOffline()
+  await addCard(tab, board, 'before')
+  await team.advance(MINUTE)
+  access.rooms = []
+  tab.device.sleep(2 * HOUR)
+  await team.advance(2 * HOUR)
+  tab.device.goOnline()
+  await team.until(() => board.state === 'closed')
+  await team.advance(MINUTE)
+  expect([board.saved, shown.at(-1)]).toEqual(['device', 'device'])
+
+  shown.length = 0
+  await addCard(tab, board, 'after')
+  await team.advance(MINUTE)
+  expect(shown).toEqual(['memory', 'device'])
+
+  shown.length = 0
+  await tab.run(() => Promise.all([cardsOf(board).push(['last']), board.close()]))
+  await team.advance(MINUTE)
+  expect(shown).toEqual(['memory'])
+})
+
 /** Opens the board, and then makes an edit after the application's server has begun to fail. */
 async function editWhileServerAnswers(failureStatus: number) {
   const team = await startTeam()

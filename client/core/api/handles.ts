@@ -40,7 +40,7 @@ export type HandleState = 'connecting' | 'connected' | 'reconnecting' | 'closed'
 export interface HandleEvents {
   /**
    * Emitted when `state` or `error` changes. `closed` is the last event of every handle, whoever
-   * closed it.
+   * closed it. The one exception is a document's `status`.
    */
   state(state: HandleState, error?: WaypostError): void
 }
