@@ -115,8 +115,9 @@ export interface LoggedInWaypost extends Waypost {
   /** The user whom your login handler has named. */
   readonly userId: string
   /**
-   * The claims that your login handler last gave this user, if any. They are stored on the device,
-   * so they are also known offline. The `status` event reports a change.
+   * The claims that your login handler last gave this user. They are stored on the device, so they
+   * are also known offline. They are undefined if the handler gave none, or after an offline start
+   * if storing or reading them has failed. The `status` event reports a change.
    */
   readonly claims: Readonly<DeclaredClaims> | undefined
 }
