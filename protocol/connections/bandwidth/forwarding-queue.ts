@@ -11,6 +11,7 @@
 // An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the
 // queue slows it down without dropping anything.
 
+import { addToCount } from '../../core/base/counts.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
 
 /** Maximum cost of the records that wait for one receiver. */
@@ -92,12 +93,12 @@ export class ForwardingQueue<Item extends Forwarded> {
     this.#flows.add(next)
 
     const record = this.#takeRecord(next, 0)
-    addToTotal(this.#unacknowledgedCosts, record.to, recordCost(record))
+    addToCount(this.#unacknowledgedCosts, record.to, recordCost(record))
     return record
   }
 
   settle(record: Item): void {
-    addToTotal(this.#unacknowledgedCosts, record.to, -recordCost(record))
+    addToCount(this.#unacknowledgedCosts, record.to, -recordCost(record))
   }
 
   /** Returns the flow to serve next, or undefined if no receiver is ready. */
@@ -148,14 +149,5 @@ export class ForwardingQueue<Item extends Forwarded> {
     }
 
     return record
-  }
-}
-
-function addToTotal(totals: Map<string, number>, key: string, cost: number): void {
-  const total = (totals.get(key) ?? 0) + cost
-  if (total === 0) {
-    totals.delete(key)
-  } else {
-    totals.set(key, total)
   }
 }

@@ -8,6 +8,7 @@
 // `RoutingEntry` adds what we know about that node.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { addToCount } from '../../core/base/counts.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { findRequester, type RoutedRequest } from './routed-request.ts'
 import type { RoutingEntry } from './routing-entry.ts'
@@ -194,15 +195,5 @@ export class RequestTable {
     if (this.#transmissions.size === 0) {
       this.#wakeAtMs = NEVER
     }
-  }
-}
-
-/** Changes a count, and removes it from the map when it reaches zero. */
-function addToCount<Key>(counts: Map<Key, number>, key: Key, change: number): void {
-  const count = (counts.get(key) ?? 0) + change
-  if (count === 0) {
-    counts.delete(key)
-  } else {
-    counts.set(key, count)
   }
 }
