@@ -49,6 +49,7 @@ export type {
   PresenceEvents,
   PresenceScope,
   Priority,
+  Reachability,
   Receipt,
   Room,
   RoomChannel,

@@ -22,6 +22,7 @@ export type {
   PeerState,
   PresenceEvents,
   PresenceScope,
+  Reachability,
   RoomPeer,
   RoomSelf,
   To,

@@ -342,25 +342,49 @@ export interface SharedFields<T> {
   readonly on: On<{ change(key: string): void; conflict(key: string, values: T[]): void }>
 }
 
-/** A map that only a room's host can write, as returned by `hostMap()`. */
-export interface HostMap<T> {
+/** A `HostMap` that you can only read, as `hostMap()` returns it without a room. */
+export interface ReadonlyHostMap<Values extends object = Record<string, unknown>> {
+  /** The number of keys that have a value. */
+  readonly size: number
   /** Returns a copy of the key's value, or undefined if it has none. */
-  get(key: string): T | undefined
+  get<Key extends keyof Values & string>(key: Key): Values[Key] | undefined
   /** Returns true if the key has a value. */
-  has(key: string): boolean
+  has(key: keyof Values & string): boolean
+  /** Returns all keys that have a value. */
+  keys(): (keyof Values & string)[]
+  /** Returns all values. */
+  values(): Values[keyof Values & string][]
+  /** Returns all keys with their values. */
+  entries(): [key: keyof Values & string, value: Values[keyof Values & string]][]
+  /**
+   * `change` lists the keys whose values have changed, here or on another device. That includes a
+   * value that a later host has overruled.
+   */
+  readonly on: On<{ change(changes: HostMapChange<Values>[]): void }>
+}
+
+/** A map that only a room's host can write, as returned by `hostMap()`. */
+export interface HostMap<Values extends object = Record<string, unknown>>
+  extends ReadonlyHostMap<Values> {
   /**
    * Sets the value of a key. It accepts the same values as a message.
    *
    * @throws {WaypostError} `not-allowed` unless this tab is the host, or if the document shows that
    * a later host has already written the key.
    */
-  set(key: string, value: T): void
+  set<Key extends keyof Values & string>(key: Key, value: Values[Key]): void
   /** Removes a key and its value. It throws in the same cases as `set`. */
-  delete(key: string): void
-  /** Returns all keys with their values. */
-  entries(): [key: string, value: T][]
-  /** Returns all values. */
-  values(): T[]
-  /** `change` fires when a write has been made here, or has arrived from another device. */
-  readonly on: On<{ change(): void }>
+  delete(key: keyof Values & string): void
 }
+
+/**
+ * A change of one key in a `HostMap`. `value` is undefined if the key was deleted, and `previous`
+ * if it is new.
+ */
+export type HostMapChange<Values extends object = Record<string, unknown>> = {
+  [Key in keyof Values & string]: {
+    readonly key: Key
+    readonly value: Values[Key] | undefined
+    readonly previous: Values[Key] | undefined
+  }
+}[keyof Values & string]

@@ -6,10 +6,11 @@
 // exist side by side were therefore written concurrently, and only those are compared, using a
 // hybrid logical clock.
 
-import type { Map as YMap } from 'yjs'
+import type { Doc, Map as YMap } from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { checkChoice, checkOptions, Listeners } from '../core/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from './api.ts'
+import { checkViewArguments } from './view-arguments.ts'
 
 /**
  * Versions with a timestamp further in the future than this do not advance this device's logical
@@ -46,10 +47,11 @@ interface FieldEvents<T> {
  * settings.set('title', 'Groceries')
  */
 export function fields<T>(
-  { doc }: Pick<SharedDocument, 'doc'>,
+  document: Doc | Pick<SharedDocument, 'doc'>,
   name: string,
   options: FieldsOptions<T> = {},
 ): SharedFields<T> {
+  const doc = checkViewArguments('fields', document, name)
   checkOptions('fields', options, ['conflict'])
 
   const { conflict = 'newest' } = options

@@ -15,11 +15,18 @@
 // A modified client can put anything into the array. That must neither break reading, nor keep
 // later hosts from writing.
 
-import type { Array as YArray } from 'yjs'
+import type { Doc, Array as YArray } from 'yjs'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { Listeners, type On, type Room } from '../core/index.ts'
-import type { HostMap, SharedDocument } from './api.ts'
+import { Listeners, type Room } from '../core/index.ts'
+import type { HostMap, HostMapChange, ReadonlyHostMap, SharedDocument } from './api.ts'
+import { checkViewArguments } from './view-arguments.ts'
+
+type AnyValues = Record<string, unknown>
+
+/** Each key's value, encoded as CBOR. */
+type EncodedValues = ReadonlyMap<string, Uint8Array>
 
 interface Write {
   readonly key: string
@@ -38,30 +45,61 @@ interface Write {
 const TERM_LEAD_MAX_MS = 60_000
 
 /**
- * Returns a map that everyone can read, and that only the room's host can write. It is stored in
- * the document's Y.Array called `name`.
+ * Returns a map that everyone can read, and that only the host of `room` can write. It is stored in
+ * the document's Y.Array called `name`. `Values` gives each key its type, as in
+ * `{ endsAt: number }`, or one type to all keys, as in `Record<string, number>`.
  *
- * If two hosts write the same key, the later host wins, in whatever order their writes arrive. A
- * replaced host's write to a key that no later host has written still counts.
+ * If two hosts of a room write the same key, the later host wins, in whatever order their writes
+ * arrive. A replaced host's write to a key that no later host has written still counts.
  *
- * The hosts of several rooms can share a map, for example in a lobby's document. Between rooms, a
- * write replaces those that its author has seen. A deleted key still takes up a little space.
+ * The hosts of several rooms can share a map, for example in a lobby's document. If two of them
+ * write the same key at once, one write is lost, so give each match a key of its own. A deleted key
+ * still takes up a little space.
  *
  * @example
- * const winners = hostMap<string>(room, await openDocument(room), 'winners')
+ * const winners = hostMap<Record<string, string>>(await openDocument(room), 'winners', room)
  * winners.on('change', () => console.log(winners.entries()))
  * if (room.host.isSelf) winners.set('round 1', 'ada')
  */
-export function hostMap<T>(
-  room: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
-  { doc }: Pick<SharedDocument, 'doc'>,
+export function hostMap<Values extends object = Record<string, unknown>>(
+  document: Doc | Pick<SharedDocument, 'doc'>,
   name: string,
-): HostMap<T> {
+  room: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
+): HostMap<Values>
+/**
+ * Without a room, the map is read-only. Use it before a match, offline, or on your server.
+ *
+ * @example
+ * const winners = hostMap(await backend.readDocument('lobby'), 'results').values()
+ */
+export function hostMap<Values extends object = Record<string, unknown>>(
+  document: Doc | Pick<SharedDocument, 'doc'>,
+  name: string,
+): ReadonlyHostMap<Values>
+export function hostMap(
+  document: Doc | Pick<SharedDocument, 'doc'>,
+  name: string,
+  room?: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
+): HostMap<AnyValues> {
+  const doc = checkViewArguments('hostMap', document, name)
+  if (room !== undefined && typeof room?.now !== 'function') {
+    throw new TypeError('hostMap: the third argument must be the result of `await waypost.join()`')
+  }
+
   const writes = doc.getArray<unknown>(name)
   const writesTo = (key: string) => listWrites(writes).filter((write) => write.key === key)
-  const read = (from: Write[]) => readValues(from) as Map<string, T>
+  const readAll = () => readValues(listWrites(writes))
 
   const write = (key: string, value: Uint8Array | undefined) => {
+    if (room === undefined) {
+      throw new TypeError(`hostMap: to write to '${name}', pass the room as the third argument`)
+    }
+
+    // Readers ignore a write with any other key, such as the number of a round.
+    if (typeof key !== 'string') {
+      throw new TypeError('hostMap: a key must be a string')
+    }
+
     const { isSelf, term } = room.host
     if (!isSelf) {
       throw new WaypostError('not-allowed', `hostMap: only the host may write to '${name}'`, {
@@ -92,12 +130,16 @@ export function hostMap<T>(
   }
 
   return {
-    get: (key) => read(writesTo(key)).get(key),
-    has: (key) => read(writesTo(key)).has(key),
+    get: (key) => decode(readValues(writesTo(key)).get(key)),
+    has: (key) => readValues(writesTo(key)).has(key),
     set: (key, value) => write(key, encodeCbor([value], 'set: value')),
     delete: (key) => write(key, undefined),
-    entries: () => [...read(listWrites(writes))],
-    values: () => [...read(listWrites(writes)).values()],
+    get size() {
+      return readAll().size
+    },
+    keys: () => [...readAll().keys()],
+    values: () => [...readAll().values()].map(decode),
+    entries: () => [...readAll()].map(([key, value]) => [key, decode(value)]),
     on: createOn(writes),
   }
 }
@@ -134,21 +176,36 @@ function findStanding(writes: Write[]): Write[] {
 }
 
 /** Equal revisions keep their order in the Y.Array, which is the same on every device. */
-function readValues(writes: Write[]): Map<string, unknown> {
+function readValues(writes: Write[]): EncodedValues {
   const oldestFirst = findStanding(writes).sort((one, other) => one.revision - other.revision)
 
-  const values = new Map<string, unknown>()
+  const values = new Map<string, Uint8Array>()
   for (const { key, value } of oldestFirst) {
     // A malformed value counts as a deletion.
-    const decoded = value === undefined ? [] : tryDecodeCbor(value)
-    if (decoded.length === 0) {
+    if (value === undefined || tryDecodeCbor(value).length === 0) {
       values.delete(key)
     } else {
-      values.set(key, decoded[0])
+      values.set(key, value)
     }
   }
 
   return values
+}
+
+function decode(value: Uint8Array | undefined): unknown {
+  return value && tryDecodeCbor(value)[0]
+}
+
+function listChanges(before: EncodedValues, after: EncodedValues): HostMapChange<AnyValues>[] {
+  const keys = new Set([...before.keys(), ...after.keys()])
+
+  return [...keys].flatMap((key) => {
+    const previous = before.get(key)
+    const value = after.get(key)
+    const isUnchanged = previous !== undefined && value !== undefined && equalBytes(previous, value)
+
+    return isUnchanged ? [] : [{ key, value: decode(value), previous: decode(previous) }]
+  })
 }
 
 function keepOnly(writes: YArray<unknown>, standing: Write[]): void {
@@ -162,15 +219,28 @@ function keepOnly(writes: YArray<unknown>, standing: Write[]): void {
 }
 
 /** Observes the array only while there are listeners, because a document can outlive many maps. */
-function createOn(writes: YArray<unknown>): On<{ change(): void }> {
-  const listeners = new Listeners<{ change(): void }>('hostMap', ['change'])
-  const emitChange = () => listeners.emit('change')
+function createOn(writes: YArray<unknown>): HostMap<AnyValues>['on'] {
+  type Events = { change(changes: HostMapChange<AnyValues>[]): void }
+  const listeners = new Listeners<Events>('hostMap', ['change'])
   let isObserving = false
+  let reported: EncodedValues = new Map()
+
+  // A write may change nothing, because it has been overruled or repeats the value.
+  const emitChange = () => {
+    const current = readValues(listWrites(writes))
+    const changes = listChanges(reported, current)
+    reported = current
+
+    if (changes.length > 0) {
+      listeners.emit('change', changes)
+    }
+  }
 
   return (event, listener) => {
     const removeListener = listeners.add(event, listener)
     if (!isObserving) {
       isObserving = true
+      reported = readValues(listWrites(writes))
       writes.observe(emitChange)
     }
 

@@ -76,8 +76,8 @@ export class DocumentPresence {
   }
 
   /** Says who this client is, which makes it visible to the others. */
-  identify(self: Omit<RoomSelf<Presence>, 'presence'>): void {
-    this.#self = { ...self, presence: this.#ownPresence }
+  identify(self: Omit<RoomSelf<Presence>, 'isSelf' | 'presence'>): void {
+    this.#self = { ...self, isSelf: true, presence: this.#ownPresence }
     this.events.emit('presence', this.#ownPresence)
   }
 
@@ -96,7 +96,13 @@ export class DocumentPresence {
     }
 
     const via = describeRoute(route)
-    const snapshot = { ...sender, state: 'connected', via, presence } as RoomPeer<Presence>
+    const snapshot = {
+      ...sender,
+      isSelf: false,
+      state: 'connected',
+      via,
+      presence,
+    } as RoomPeer<Presence>
 
     const listed = this.#byKey.get(key)
     if (listed === undefined) {

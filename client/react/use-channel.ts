@@ -14,7 +14,7 @@ import type {
   DeclaredReply,
   NameArgument,
 } from '../core/index.ts'
-import type { Channel, ChannelOptions, Peer, Room, RoomChannel, Waypost } from '../index.ts'
+import type { Channel, ChannelOptions, Room, RoomChannel, RoomPeer, Waypost } from '../index.ts'
 import type { HookError, Pending } from './types.ts'
 import { useResolved } from './values.ts'
 
@@ -45,7 +45,7 @@ export function useChannel<
   name: NameArgument<Name> | null | undefined,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
 ): ChannelResult<
-  RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
+  RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, RoomPeer<Presence>>
 >
 
 export function useChannel(

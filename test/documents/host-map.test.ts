@@ -1,9 +1,9 @@
 // Tests `hostMap` between hosts whose Y.Docs are merged late, and in any order.
 
-import { expect, it, vi } from 'vitest'
+import { expect, expectTypeOf, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import type { Room } from '../../client/core/index.ts'
-import { hostMap } from '../../client/documents/index.ts'
+import { fields, hostMap } from '../../client/documents/index.ts'
 
 const NOW_MS = 1_000
 
@@ -12,7 +12,7 @@ function player(term: number, { name = 'table', isSelf = true, clientID = term }
   doc.clientID = clientID
   const room = { name, host: { term, isSelf }, now: () => NOW_MS } as Room
 
-  return { doc, room, map: hostMap<string>(room, { doc }, 'winners') }
+  return { doc, room, map: hostMap<Record<string, string>>({ doc }, 'winners', room) }
 }
 
 function merge(...players: { doc: Y.Doc }[]): void {
@@ -86,7 +86,7 @@ it.each([
 it('keeps values in agreement under one key, when a replaced host has played on', () => {
   const [replaced, successor] = [player(10), player(20)]
   const open = ({ room, doc }: typeof replaced) =>
-    hostMap<{ round: number; winners: string[] }>(room, { doc }, 'state')
+    hostMap<{ game: { round: number; winners: string[] } }>({ doc }, 'state', room)
 
   const win = (host: typeof replaced, winner: string) => {
     const { round, winners } = open(host).get('game') ?? { round: 1, winners: [] }
@@ -145,4 +145,63 @@ it('reports local and remote changes until the listener is removed', () => {
   bob.map.set('third', 'bob')
 
   expect(listener).toHaveBeenCalledTimes(2)
+})
+
+it('tells a replaced host which value was overruled, and its successor only what is new', () => {
+  const [earlier, later] = [player(10), player(20)]
+  earlier.map.set('contested', 'ada')
+  earlier.map.set('uncontested', 'ada')
+  later.map.set('contested', 'bob')
+
+  const [toEarlier, toLater] = [vi.fn(), vi.fn()]
+  earlier.map.on('change', toEarlier)
+  later.map.on('change', toLater)
+  merge(earlier, later)
+  later.map.set('contested', 'bob')
+  later.map.delete('uncontested')
+
+  expect(toEarlier.mock.calls).toEqual([[[{ key: 'contested', value: 'bob', previous: 'ada' }]]])
+  expect(toLater.mock.calls).toEqual([
+    [[{ key: 'uncontested', value: 'ada', previous: undefined }]],
+    [[{ key: 'uncontested', value: undefined, previous: 'ada' }]],
+  ])
+})
+
+it('reads the results of several rooms from a Y.Doc, without a room', () => {
+  const [red, blue, doc] = [player(10), player(20, { name: 'blue' }), new Y.Doc()]
+  const results = hostMap(doc, 'winners')
+  red.map.set('red match', 'ada')
+  blue.map.set('blue match', 'ada')
+  blue.map.delete('cancelled match')
+  merge(red, blue, { doc })
+
+  expect(results.keys().sort()).toEqual(['blue match', 'red match'])
+  expect([results.size, results.values()]).toEqual([2, ['ada', 'ada']])
+  expectTypeOf(results).not.toHaveProperty('set')
+})
+
+it('gives each key its own type', () => {
+  const { doc, room } = player(10)
+  const state = hostMap<{ phase: 'lobby' | 'play'; endsAt: number }>(doc, 'state', room)
+
+  expectTypeOf(state.get('endsAt')).toEqualTypeOf<number | undefined>()
+  expectTypeOf(state.set<'phase'>).parameters.toEqualTypeOf<['phase', 'lobby' | 'play']>()
+  state.on('change', ([change]) => {
+    if (change?.key === 'endsAt') {
+      expectTypeOf(change.previous).toEqualTypeOf<number | undefined>()
+    }
+  })
+})
+
+it('explains wrong arguments from JavaScript', () => {
+  const { doc, room, map } = player(10)
+  const open = hostMap as (...args: unknown[]) => typeof map
+
+  expect(() => open(room, { doc }, 'state')).toThrow('hostMap: the first argument must be a Y.Doc')
+  expect(() => open(undefined, 'state')).toThrow('hostMap: the first argument')
+  expect(() => open({ doc }, room, 'state')).toThrow('hostMap: the second argument must be a name')
+  expect(() => open({ doc }, 'state', 'table')).toThrow('hostMap: the third argument')
+  expect(() => open({ doc }, 'state').set('coin', 'ada')).toThrow('pass the room')
+  expect(() => map.set(7 as never, 'ada')).toThrow('a key must be a string')
+  expect(() => fields(room as never, 'state')).toThrow('fields: the first argument')
 })

@@ -37,7 +37,7 @@ it('lists who has the document open, with their verified users, until they close
   const { team, bob, adas, bobs, events } = await shareWithReader()
 
   expect(listPeers(bobs)).toEqual([{ userId: 'ada', name: 'Ada' }])
-  expect(adas.peers).toEqual([{ ...bobs.self, state: 'connected', via: 'relay' }])
+  expect(adas.peers).toEqual([{ ...bobs.self, isSelf: false, state: 'connected', via: 'relay' }])
 
   await bob.run(() => bobs.updatePresence({ name: 'Ada' }))
   await team.advance(SECOND)

@@ -45,13 +45,14 @@ export interface Contact {
 export type To = Contact | PeerId | { readonly userId: string }
 
 /**
- * A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab.
+ * A snapshot of anyone in a room: one of its `peers`, its `host`, or your own `self`. A peer with
+ * several tabs in the room appears once for each tab.
  */
 export interface Peer<Presence extends object = DeclaredPresence> extends Contact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
-  /** Whether the peer can be reached at the moment. */
-  readonly state: PeerState
+  /** True for this very tab, and false for your other tabs. */
+  readonly isSelf: boolean
   /**
    * The state that the peer shares with the room, such as its name or cursor. The peer chooses it,
    * so do not trust it.
@@ -61,6 +62,12 @@ export interface Peer<Presence extends object = DeclaredPresence> extends Contac
    * not arrived within ten seconds. Your server has none either.
    */
   readonly presence: PartialPresence<Presence>
+}
+
+/** How this tab reaches another peer. */
+export interface Reachability {
+  /** Whether the peer can be reached at the moment. */
+  readonly state: PeerState
   /**
    * Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip
    * time.
@@ -74,12 +81,16 @@ export interface Peer<Presence extends object = DeclaredPresence> extends Contac
  */
 export type PeerState = 'connected' | 'reconnecting'
 
-/** A `Peer` in a room or a document. If you declare `Logins` as required, it has a `userId`. */
-export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & DeclaredUser
+/**
+ * One of the `peers` of a room or a document: a `Peer` with its `state` and `via`. If you declare
+ * `Logins` as required, it has a `userId`.
+ */
+export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> &
+  Reachability &
+  DeclaredUser
 
 /** Your own entry in a room. */
-export interface RoomSelf<Presence extends object = DeclaredPresence> extends Contact {
-  readonly connectionId: string
+export interface RoomSelf<Presence extends object = DeclaredPresence> extends Peer<Presence> {
   readonly presence: Presence
 }
 

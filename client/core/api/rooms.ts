@@ -17,15 +17,7 @@ import type {
 } from '../../../protocol/core/base/declarations.ts'
 import type { ChannelOptions, RoomChannel } from './channels.ts'
 import type { CallOptions, Handle, On } from './handles.ts'
-import type {
-  Peer,
-  PeerId,
-  PresenceEvents,
-  PresenceScope,
-  RoomPeer,
-  RoomSelf,
-  To,
-} from './peers.ts'
+import type { Peer, PresenceEvents, PresenceScope, RoomPeer, RoomSelf, To } from './peers.ts'
 
 /**
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
@@ -136,11 +128,7 @@ export type JoinArguments<Presence> =
       : [options: JoinOptions<Presence> & { readonly presence: InitialPresence<Presence> }]
 
 /** The host of a room. Pass it as `to` of a message or a request, even if you are the host. */
-export interface RoomHost<Presence extends object = DeclaredPresence> {
-  readonly id: PeerId
-  /** Undefined for a guest, and on an open edge. */
-  readonly userId?: string | undefined
-  readonly connectionId: string
+export interface RoomHost<Presence extends object = DeclaredPresence> extends Peer<Presence> {
   /** The host's current presence. Its changes cause no `host` event. */
   readonly presence: PartialPresence<Presence>
   /**

@@ -12,7 +12,7 @@
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import type { Fields, RoomHost } from '../api.ts'
-import { type Endpoint, isServerUser } from '../base/endpoint.ts'
+import { type Endpoint, isServerUser, toContact } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 interface HostCallbacks {
@@ -100,8 +100,7 @@ export class HostTracker {
       // The elected member may have just left the edge's list of members. We skip it then, because
       // `onMemberLeft` is about to be called for it, and causes another election.
       if (elected !== undefined) {
-        const { id, access } = elected
-        this.#setHost({ id, userId: access?.userId, connectionId, term, isSelf })
+        this.#setHost({ ...toContact(elected), connectionId, isSelf, term })
       }
     }
   }

@@ -152,7 +152,9 @@ export class MemberList {
   #createSnapshot(member: KnownMember, state: PeerState, presence: Fields): RoomPeer<Fields> {
     const { connectionId } = member
     const via = this.#findVia(connectionId)
-    return { ...toContact(member), connectionId, state, presence, via } as RoomPeer<Fields>
+    const contact = toContact(member)
+
+    return { ...contact, connectionId, isSelf: false, state, presence, via } as RoomPeer<Fields>
   }
 
   #findVia(connectionId: string): Via | undefined {

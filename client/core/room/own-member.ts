@@ -70,7 +70,7 @@ export class OwnMember {
       return last
     }
 
-    this.#snapshot = { id, connectionId, userId, claims, state, presence } as Snapshot
+    this.#snapshot = { id, userId, claims, connectionId, isSelf: true, state, presence } as Snapshot
     return this.#snapshot
   }
 

@@ -6,6 +6,7 @@ import type {
   Peer,
   Receipt,
   Room,
+  RoomPeer,
   To,
   Waypost,
   WaypostError,
@@ -47,7 +48,7 @@ async function useTypes(waypost: Waypost): Promise<void> {
   expectTypeOf(cursors.send).parameter(0).toEqualTypeOf<Cursor>()
   cursors.on('message', (message, info) => {
     expectTypeOf(message).toEqualTypeOf<Cursor>()
-    expectTypeOf(info).toEqualTypeOf<MessageInfo<Peer<Person>>>()
+    expectTypeOf(info).toEqualTypeOf<MessageInfo<RoomPeer<Person>>>()
   })
 
   const lines: string[] = []

@@ -39,6 +39,14 @@ it('delivers copies to our own tab, later and in order, but no broadcasts', asyn
   expect(reply).toEqual({ ...adas.self, state: 'connected', via: 'direct' })
 })
 
+it('describes the host like any other peer, and marks only our own tab with isSelf', async () => {
+  const { adas, bobs } = await startGame()
+  const { state, via, ...ada } = bobs.peers[0] ?? {}
+
+  expect(bobs.host).toStrictEqual({ ...ada, term: adas.host.term })
+  expect(bobs.everyone.map(({ isSelf }) => isSelf)).toEqual([true, false])
+})
+
 it('fails a call to our own tab as it would fail at a peer', async () => {
   const { ada, adas } = await startGame()
   const schema = { '~standard': { validate: () => ({ issues: ['never valid'] }) } }

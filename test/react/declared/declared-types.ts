@@ -72,6 +72,10 @@ type Player = { score: number }
 
 export function roomOfAnyKind(game: Room<Player>, nameOf: (peer: Peer) => string): Room {
   game.peers.map(nameOf)
+  game.everyone.map(nameOf)
+  nameOf(game.self)
+  nameOf(game.host)
+  expectTypeOf(game.everyone.map(({ isSelf }) => isSelf)).toEqualTypeOf<boolean[]>()
   expectTypeOf(game.host.presence.score).toEqualTypeOf<number | undefined>()
 
   return game
