@@ -139,7 +139,9 @@ export async function verifyDecision<Value = unknown>(
 
   const certificate = await checkProof(await openSuite(), proof.slice(), id)
   if (certificate === undefined) {
-    throw new WaypostError('unverified', 'the proof is not valid for this agreement')
+    throw new WaypostError('unverified', 'the proof is not valid for this agreement', {
+      hint: 'Check that the proof is complete, and belongs to the agreement with this id.',
+    })
   }
 
   return {

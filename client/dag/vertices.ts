@@ -55,7 +55,10 @@ export async function verifyVertex<Value = unknown>(
     throw new TypeError('verifyVertex: the proof must be a Uint8Array')
   }
 
-  const invalidProof = () => new WaypostError('unverified', 'the proof is not valid for this DAG')
+  const invalidProof = () =>
+    new WaypostError('unverified', 'the proof is not valid for this DAG', {
+      hint: 'Check that the proof is complete, and belongs to this DAG.',
+    })
 
   const parts = t.tryDecode(wire.PROOF, proof.slice())
   if (parts === undefined) {

@@ -324,5 +324,5 @@ export function storeFullError({ bytesMax }: BlockStore): WaypostError {
 }
 
 function tooLarge(message: string): WaypostError {
-  return new WaypostError('too-large', message)
+  return new WaypostError('too-large', message, { hint: 'Store less content in this client.' })
 }

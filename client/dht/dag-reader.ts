@@ -204,5 +204,7 @@ function toLeafNode(data: Uint8Array): FileNode {
 }
 
 function tooLargeError(what: string): WaypostError {
-  return new WaypostError('too-large', `this CID refers to a file ${what}`)
+  return new WaypostError('too-large', `this CID refers to a file ${what}`, {
+    hint: 'Ask its publisher to split the file into smaller parts.',
+  })
 }

@@ -124,7 +124,10 @@ export class SignedRecords {
     }
 
     const message = 'another device of this identity keeps publishing this name'
-    throw new WaypostError('not-allowed', message, { cause: 'stale' })
+    throw new WaypostError('not-allowed', message, {
+      cause: 'stale',
+      hint: 'Publish each name from only one device.',
+    })
   }
 
   #sign({ ttlMs, ...fields }: RecordToPublish, sequence: bigint): Promise<Verified<SignedRecord>> {

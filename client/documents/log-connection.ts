@@ -155,7 +155,9 @@ export class LogConnection {
 
     // The edge has no other reason to refuse this request.
     if (result !== 'ok') {
-      throw new WaypostError('not-allowed', 'only an admin can read earlier versions')
+      throw new WaypostError('not-allowed', 'only an admin can read earlier versions', {
+        hint: 'Check `document.role` first.',
+      })
     }
 
     if (payload.length === 0) {

@@ -131,7 +131,9 @@ async function fetchGrant(
 
   const grant = parseGrant(text)
   if (grant === undefined) {
-    throw new WaypostError('edge-unreachable', "the edge's answer is not the key of a document")
+    throw new WaypostError('edge-unreachable', "the edge's answer is not the key of a document", {
+      hint: 'Check that no proxy changes the responses of the edge.',
+    })
   }
 
   // Without the stored grant, the next page load has to ask again.

@@ -147,7 +147,9 @@ export class RosterChanges {
   /** To change a role, we add the member again with the public keys from its slot. */
   async #changeRole(slot: RosterSlot, role: DocumentRole, epochKeys: EpochKeys) {
     if (slot === this.#me.slot) {
-      throw new WaypostError('not-allowed', 'an admin cannot change their own role')
+      throw new WaypostError('not-allowed', 'an admin cannot change their own role', {
+        hint: 'Ask another admin to make this change.',
+      })
     }
 
     const { envelope, envelopeHash } = await this.#encryptKeysFor(slot, role, epochKeys)

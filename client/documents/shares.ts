@@ -40,7 +40,9 @@ export async function putShare(
   const plaintext = utf8(name.slice(0, SHARE_NAME_LENGTH_MAX))
   const body = await seal(host.suite, to.sealingKey, plaintext, shareContext(document))
   if (body === undefined) {
-    throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
+    throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`, {
+      hint: 'That user has to replace their identity.',
+    })
   }
 
   // `room` selects the token for the request, which must be the one that covers this document.

@@ -77,7 +77,9 @@ async function waitForEdge(
 
 function refusedUndeletionError({ role }: Membership): WaypostError {
   if (role !== 'admin') {
-    return new WaypostError('not-allowed', 'only an admin can undelete the document')
+    return new WaypostError('not-allowed', 'only an admin can undelete the document', {
+      hint: 'Ask an admin to undelete it.',
+    })
   }
 
   return new WaypostError('deleted', 'the edge refused to undelete the document', {

@@ -72,7 +72,9 @@ export async function restoreVersion(
     await document.sync(limits)
 
     if (document.role !== 'admin') {
-      throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
+      throw new WaypostError('not-allowed', 'only an admin can restore an earlier version', {
+        hint: 'Check `document.role` first.',
+      })
     }
 
     applyUpdate(document.doc, buildRestoringEdit(document.doc, version.doc))

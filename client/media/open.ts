@@ -28,7 +28,9 @@ export function open(waypost: Waypost): void {
       const metadata = encodeMetadata(options.metadata)
 
       if (!hasWebRtc()) {
-        throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
+        throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection', {
+          hint: 'Calls need a browser in which WebRTC is enabled.',
+        })
       }
 
       const to = options.to === undefined ? undefined : distinctRecipients(options.to)

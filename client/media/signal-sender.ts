@@ -55,7 +55,11 @@ export class SignalSender {
   #hold(signal: Uint8Array): void {
     if (this.#held.length >= HELD_SIGNALS_MAX) {
       const problem = `${HELD_SIGNALS_MAX} signals to ${this.#endpoint.id} are waiting`
-      return this.#reportFailure(new WaypostError('queue-full', problem))
+      return this.#reportFailure(
+        new WaypostError('queue-full', problem, {
+          hint: 'Wait until the peer is reachable before you change the call again.',
+        }),
+      )
     }
 
     this.#held.push(signal)

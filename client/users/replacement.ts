@@ -69,7 +69,9 @@ export async function runReplacement(
   // has succeeded, it stores the new identity on this device in place of the old one.
   const { replaceIdentity: withNewIdentity } = getReplacement(host)
   if (withNewIdentity === undefined) {
-    throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
+    throw new WaypostError('not-allowed', 'only a persistent identity can be replaced', {
+      hint: 'Connect with `auth` or an `identity`.',
+    })
   }
 
   // The server first ends the user's other logins, so that a thief cannot interfere.

@@ -87,7 +87,9 @@ export async function fetchIdentityKeys(
   const record = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
   if (record === undefined || !(await isSignedBy(suite, peerId, record))) {
     const message = `the keys that the edge has for '${name}' are not signed by that user`
-    throw new WaypostError('unverified', message)
+    throw new WaypostError('unverified', message, {
+      hint: 'Tell the operator of the edge, whose user directory may have been tampered with.',
+    })
   }
 
   return record

@@ -231,7 +231,9 @@ export class ChannelInbox<From extends Contact> {
       this.#hasLoggedInvalid = true
 
       const problem = `a message does not match the schema of the channel '${this.#channel.name}'`
-      logToConsole(new WaypostError('declined', problem, { cause: issues }))
+      logToConsole(
+        new WaypostError('declined', problem, { cause: issues, hint: '`cause` has the issues.' }),
+      )
     }
   }
 

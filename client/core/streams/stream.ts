@@ -248,7 +248,11 @@ export class PeerStream implements WaypostStream {
 
   refuse(reason: StreamRefusal): void {
     this.#port.dispatch({ kind: 'refuse', stream: this.id, reason })
-    this.abort(new WaypostError('declined', `the stream was refused by this side (${reason})`))
+    this.abort(
+      new WaypostError('declined', `the stream was refused by this side (${reason})`, {
+        hint: 'Check your own listener for this channel.',
+      }),
+    )
   }
 
   reset(code = NO_REASON): void {

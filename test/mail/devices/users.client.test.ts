@@ -331,7 +331,8 @@ it('a first message gets no 401 from a closed edge', async () => {
 it('mail to yourself is refused with a code', async () => {
   const { dm, user, waypost } = await openTab(newUser('ada'))
   for (const to of [user, waypost.id]) {
-    expect(await codeOf(dm.send('Hi', { to }))).toBe('not-allowed')
+    const refusal = { code: 'not-allowed', hint: 'Name another peer in `to`.' }
+    await expect(dm.send('Hi', { to })).rejects.toMatchObject(refusal)
   }
 })
 
