@@ -8,6 +8,7 @@ import {
   TOKEN_LENGTH_MAX,
   TOKEN_SECRET_LENGTH_MIN,
 } from '../protocol/core/access/access.ts'
+import type { DeclaredLogin } from '../protocol/core/base/declarations.ts'
 import { IDENTITY_SECRET_PREFIX } from '../protocol/core/identity/secret-format.ts'
 
 export type { Access }
@@ -30,7 +31,7 @@ const base64url = (bytes: Uint8Array) =>
  * @example
  * const token = await createToken(env.TOKEN_SECRET, { userId: user.id, rooms: ['team-*'] })
  */
-export async function createToken(secret: string, access: Access): Promise<string> {
+export async function createToken(secret: string, access: Access & DeclaredLogin): Promise<string> {
   if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
     throw new TypeError(
       `createToken: the secret must be the edge's TOKEN_SECRET, with at least ${TOKEN_SECRET_LENGTH_MIN} characters`,

@@ -54,6 +54,7 @@ export type {
   RoomChannel,
   RoomFileOptions,
   RoomHost,
+  RoomMember,
   RoomPeer,
   RoomSelf,
   SendOptions,

@@ -1,9 +1,13 @@
 // Keeps `waypost.claims` up to date for a client that was connected with `auth`. The claims come
 // with each *grant*, the login handler's answer. We store the latest ones with the user's identity,
 // so that an offline start has them too, and signing out deletes them.
+//
+// Applications rely on the claims that their handler gives, so there is no offline start without
+// them. If the handler gave none, we store `null`.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { utf8 } from '../protocol/core/base/bytes.ts'
+import { WaypostError } from '../protocol/core/base/errors.ts'
 import type { WaypostClient } from './core/client.ts'
 import type { LoginSession } from './core/edge/login-session.ts'
 import type { Storage } from './core/identity/storage.ts'
@@ -12,7 +16,7 @@ type Claims = LoginGrant['claims']
 
 const STORAGE_KEY = 'login/claims'
 
-/** Resolves once `waypost.claims` is set. Only an offline start has to wait for the storage. */
+/** Resolves once `waypost.claims` is set. Only an offline start waits for storage, or fails. */
 export async function followClaims(client: WaypostClient, session: LoginSession): Promise<void> {
   const { api, parts } = client
   const storage = parts.storage as Storage // A user's identity is always persistent.
@@ -21,42 +25,45 @@ export async function followClaims(client: WaypostClient, session: LoginSession)
   let claims: Claims
   Object.defineProperty(api, 'claims', { get: () => claims, enumerable: true })
 
-  const save = async () => {
-    if (!isSame(await readClaims(storage), claims)) {
-      await storage.commit(new Map([[STORAGE_KEY, claims && utf8(JSON.stringify(claims))]]))
-    }
-  }
-
-  const adopt = (grant: LoginGrant) => {
-    if (!isSame(grant.claims, claims)) {
-      claims = grant.claims
-      client.listeners.emit('status', api.status())
-    }
-
-    save().catch(reportFailure)
+  // We write without first reading what is stored, so that a client that closes at once has saved.
+  const save = () => {
+    const record = utf8(JSON.stringify(claims ?? null))
+    storage.commit(new Map([[STORAGE_KEY, record]])).catch(reportFailure)
   }
 
   if (session.grant === undefined) {
-    try {
-      claims = await readClaims(storage)
-    } catch (error) {
-      reportFailure(error)
+    const stored = await readClaims(storage)
+    if (stored === undefined && session.grant === undefined) {
+      throw missingClaimsError()
     }
+
+    claims = stored ?? undefined
   }
 
   // A grant may also have arrived while we were reading.
   if (session.grant !== undefined) {
-    adopt(session.grant)
+    claims = session.grant.claims
+    save()
   }
 
-  session.setGrantListener(adopt)
+  session.addGrantListener((grant) => {
+    const hasChanged = JSON.stringify(grant.claims) !== JSON.stringify(claims)
+    if (hasChanged) {
+      claims = grant.claims
+      save()
+      client.listeners.emit('status', api.status())
+    }
+  })
 }
 
-async function readClaims(storage: Storage): Promise<Claims> {
+function missingClaimsError(): WaypostError {
+  const problem =
+    "the login handler is unreachable, and this device has not stored the user's login"
+  return new WaypostError('edge-unreachable', problem, { hint: 'Connect again when online.' })
+}
+
+/** Resolves to null if the handler gave no claims, and to undefined if nothing is stored. */
+async function readClaims(storage: Storage): Promise<Claims | null> {
   const stored = await storage.get(STORAGE_KEY)
   return stored && JSON.parse(new TextDecoder().decode(stored))
-}
-
-function isSame(one: Claims, other: Claims): boolean {
-  return JSON.stringify(one) === JSON.stringify(other)
 }

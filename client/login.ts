@@ -27,6 +27,7 @@ import { checkServerHasNoSecret, chooseSecret } from './core/edge/login-secret.t
 import { LoginSession } from './core/edge/login-session.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
+import { followAccess } from './login-access.ts'
 import { followClaims } from './login-claims.ts'
 
 interface LoginOptions extends ConnectOptions {
@@ -113,7 +114,15 @@ async function openAsUser(
   Object.assign(client.api, { userId })
 
   followLogin(client, session, lastUser)
-  await followClaims(client, session)
+  followAccess(client, session)
+
+  try {
+    await followClaims(client, session)
+  } catch (error) {
+    await client.close()
+    throw error
+  }
+
   return client
 }
 

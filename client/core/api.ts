@@ -22,6 +22,7 @@ export type {
   PeerState,
   PresenceEvents,
   PresenceScope,
+  RoomMember,
   RoomPeer,
   RoomSelf,
   To,

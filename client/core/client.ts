@@ -73,7 +73,12 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** The client's own channels, which belong to no room, and the transport of their messages. */
   readonly channels: Channels<Contact>
   readonly sender: ClientSender
-  readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
+  readonly listeners = new Listeners<ClientEvents>('waypost', [
+    'status',
+    'access',
+    'keychange',
+    'close',
+  ])
   readonly drops = new DropCounts()
   /** The features that receive streams, by the streams' label. */
   readonly streamHandlers = new Map<string, StreamHandler>()

@@ -26,7 +26,7 @@ export interface HandleStatus {
   readonly error: HookError | undefined
   /**
    * Opens the handle again, for example after a login. After `not-allowed` or `removed`, the hook
-   * does that by itself if the user returns to the page and has access again.
+   * does that by itself once it finds that the user has access again.
    */
   retry(): void
 }

@@ -72,6 +72,11 @@ export function useSelf<Self extends RoomSelf<object>>(
   return useSelected(scope, { watch, select: ({ self }) => self })
 }
 
+/** A room or a document whose peers have this type. */
+interface ScopeWith<Member> extends Pick<PresenceScope<object>, 'on' | 'self'> {
+  readonly peers: readonly Member[]
+}
+
 const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
 
 /**
@@ -81,14 +86,14 @@ const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
  * @example
  * const names = usePeers(room, (peer) => peer.presence.name)
  */
-export function usePeers<Presence extends object, Selected = RoomPeer<Presence>>(
-  scope: PresenceScope<Presence> | undefined,
-  select?: (peer: RoomPeer<Presence>) => Selected,
+export function usePeers<Member extends Peer<object> = RoomPeer, Selected = Member>(
+  scope: ScopeWith<Member> | undefined,
+  select?: (peer: Member) => Selected,
 ): Selected[] {
-  const watch = (scope: PresenceScope<Presence>, onChange: () => void) =>
+  const watch = (scope: ScopeWith<Member>, onChange: () => void) =>
     PEER_EVENTS.map((event) => scope.on(event, onChange))
-  const read = ({ peers }: PresenceScope<Presence>) =>
-    peers.map((peer) => (select ? select(peer) : (peer as Selected)))
+  const read = ({ peers }: ScopeWith<Member>) =>
+    peers.map((peer) => (select ? select(peer) : (peer as Member & Selected)))
 
   return useSelected(scope, { watch, select: read }) ?? NO_PEERS
 }
@@ -106,14 +111,14 @@ function personId({ userId, id }: Pick<Peer, 'userId' | 'id'>): string {
  * const people = usePeople(room)
  * const label = people.get('bob')?.presence.name ?? 'Bob is offline'
  */
-export function usePeople<Presence extends object>(
-  scope: PresenceScope<Presence> | undefined,
-): ReadonlyMap<string, RoomPeer<Presence>> {
+export function usePeople<Member extends Peer<object> = RoomPeer>(
+  scope: ScopeWith<Member> | undefined,
+): ReadonlyMap<string, Member> {
   const peers = usePeers(scope)
   const ownId = scope?.self && personId(scope.self)
 
   return useMemo(() => {
-    const people = new Map<string, RoomPeer<Presence>>()
+    const people = new Map<string, Member>()
     for (const peer of peers) {
       const id = personId(peer)
       if (id !== ownId && people.get(id)?.state !== 'connected') {

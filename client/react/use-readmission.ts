@@ -1,11 +1,14 @@
 // Reopens a handle, such as a room or a document, once a user who was refused has access again.
 //
-// Nothing tells a page about that, and a refusal must not be retried in a loop. So we ask once each
-// time that the user returns to the page. We do so with a second handle, the *probe*, so that the
-// component keeps its error and its readable document if the answer is still no.
+// A refusal must not be retried in a loop, so we ask once after each `access` event of the client.
+// We do so with a second handle, the *probe*, so that the component keeps its error and its
+// readable document if the answer is still no.
+//
+// That event needs a client with `auth` which the edge still admits, and says nothing about a
+// document's members. For the other cases, we also ask when the user returns to the page.
 
-import { useEffect } from 'react'
-import type { CallOptions, Handle } from '../core/index.ts'
+import { useEffect, useState } from 'react'
+import type { CallOptions, Handle, Waypost } from '../core/index.ts'
 import type { HandleKind } from './handle-kind.ts'
 import { HandleOwner } from './handle-owner.ts'
 import type { HandleRequest } from './handle-request.ts'
@@ -30,6 +33,7 @@ export function useReadmission<
 ): void {
   const { retry } = status
   const isRefused = isRefusal(status)
+  const accessEvents = useAccessEventCount(request)
 
   useEffect(() => {
     if (!isRefused || request === undefined) {
@@ -44,15 +48,52 @@ export function useReadmission<
 
     // A probe that has got in stays open until the cleanup, so that the new handle takes it over.
     const onOutcome = (outcome: Outcome) => (isRefusal(outcome) ? stopProbing() : retry())
-    const stopWatching = watchReturns(() => {
+    const startProbing = () => {
       closeProbe ??= openProbe(kind, request, onOutcome)
-    })
+    }
 
+    // An event from before the refusal counts too, because the refusal may have been on its way.
+    if (accessEvents > 0) {
+      startProbing()
+    }
+
+    const stopWatching = watchReturns(startProbing)
     return () => {
       stopWatching()
       stopProbing()
     }
-  }, [kind, request, isRefused, retry])
+  }, [kind, request, isRefused, accessEvents, retry])
+}
+
+/** Counts the `access` events since the request was made, if its parent is a client. */
+function useAccessEventCount(request: { readonly parent: unknown } | undefined): number {
+  const [count, setCount] = useState(0)
+
+  useEffect(() => {
+    const listening = new AbortController()
+    const { signal } = listening
+
+    const listen = (parent: unknown) => {
+      if (isClient(parent) && !signal.aborted) {
+        const stop = parent.on('access', () => setCount((before) => before + 1))
+        signal.addEventListener('abort', stop)
+      }
+    }
+
+    // If the parent's promise rejects, the handle fails with the same error.
+    Promise.resolve(request?.parent).then(listen, () => {})
+
+    return () => {
+      listening.abort()
+      setCount(0)
+    }
+  }, [request])
+
+  return count
+}
+
+function isClient(parent: unknown): parent is Waypost {
+  return parent instanceof Object && 'join' in parent
 }
 
 /**

@@ -136,6 +136,7 @@ export async function authorize(
     claims: access.claims,
     rooms: access.rooms,
     documents: access.documents,
+    rights: access.rights,
     loggedInAtMs,
     issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
   }

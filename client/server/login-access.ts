@@ -2,12 +2,14 @@
 // *login* is a session of the application, identified by the time at which it began.
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
+import type { LoginClaims } from '../../protocol/core/base/declarations.ts'
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Access } from '../create-token.ts'
 
 /** Who is logged in, and what that user may do. Omitting a list allows everything. */
 export interface LoginAccess
-  extends Pick<Access, 'claims' | 'rooms' | 'documents' | 'readOnly' | 'rights' | 'expiresAt'> {
+  extends LoginClaims,
+    Pick<Access, 'rooms' | 'documents' | 'readOnly' | 'rights' | 'expiresAt'> {
   /** The user's id in your application. It must never be given to another person. */
   readonly userId: string
   /**

@@ -258,7 +258,7 @@ describe('a component', () => {
     await shows('true undefined') // Only the mailbox has a socket, so mail works again.
   })
 
-  it('opens what was refused when the user returns to the page and has access again', async () => {
+  it('opens what was refused once the user has access again', async () => {
     const closed = await LocalEdge.start({ vars: CLOSED })
     onTestFinished(() => closed.stop())
     const userId = newUser('ada')
@@ -296,7 +296,8 @@ describe('a component', () => {
       expect.poll(() => returnTo(page).then(() => page.textContent('button'))).toBe(text)
 
     grant({ rooms: ['acme/*'], claims: { role: 'editor' } })
-    await showsOnReturn('editor, room: connected, board: connected write')
+    await server.backend.revoke(userId)
+    await shows('editor, room: connected, board: connected write')
 
     isSuspended = true
     await server.backend.revoke(userId)

@@ -2,10 +2,10 @@
 
 import type {
   ChannelName,
-  DeclaredClaims,
   DeclaredMessage,
   DeclaredPresence,
   DeclaredReply,
+  LoginClaims,
   NameArgument,
 } from '../../../protocol/core/base/declarations.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -116,10 +116,10 @@ export interface LoggedInWaypost extends Waypost {
   readonly userId: string
   /**
    * The claims that your login handler last gave this user. They are stored on the device, so they
-   * are also known offline. They are undefined if the handler gave none, or after an offline start
-   * if storing or reading them has failed. The `status` event reports a change.
+   * are also known offline. They can be undefined only if your `Claims` have no required field. The
+   * `status` event reports a change.
    */
-  readonly claims: Readonly<DeclaredClaims> | undefined
+  readonly claims: LoginClaims['claims']
 }
 
 /** The options of `waypost.signOut()`. */
@@ -137,6 +137,16 @@ export interface SignOutOptions {
 export interface ClientEvents {
   /** Emitted when the client's status changes, for example when it goes offline. */
   status(status: Status): void
+  /**
+   * With `auth`, your login handler has granted a room, a document or a right that the user did not
+   * have before. Open again whatever was refused with `not-allowed`. React's hooks do that for you.
+   *
+   * @example
+   * waypost.on('access', async () => {
+   *   if (room.error?.code === 'not-allowed') show(await waypost.join(room.name))
+   * })
+   */
+  access(): void
   /**
    * The client has closed. `error` says why, such as `signed-out`. It is undefined after your
    * own call of `close()`.

@@ -2,6 +2,7 @@
 
 import type {
   DeclaredClaims,
+  DeclaredLogin,
   DeclaredPresence,
   DeclaredUser,
   PartialPresence,
@@ -76,6 +77,12 @@ export type PeerState = 'connected' | 'reconnecting'
 
 /** A `Peer` in a room or a document. If you declare `Logins` as required, it has a `userId`. */
 export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & DeclaredUser
+
+/**
+ * One of a room's `peers`, whose `claims` are as certain as its `userId`. That is not so for every
+ * `RoomPeer`: your server has no claims, and a document shows them only if it belongs to a room.
+ */
+export type RoomMember<Presence extends object = DeclaredPresence> = Peer<Presence> & DeclaredLogin
 
 /** Your own entry in a room. */
 export interface RoomSelf<Presence extends object = DeclaredPresence> extends Contact {

@@ -7,6 +7,7 @@
 import type {
   AnyPresence,
   ChannelName,
+  DeclaredLogin,
   DeclaredMessage,
   DeclaredPresence,
   DeclaredReply,
@@ -22,6 +23,7 @@ import type {
   PeerId,
   PresenceEvents,
   PresenceScope,
+  RoomMember,
   RoomPeer,
   RoomSelf,
   To,
@@ -35,8 +37,10 @@ export interface Room<Presence extends object = AnyPresence>
   extends Handle,
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
+  /** Everyone else in the room, with their presence. Each change produces a new array. */
+  readonly peers: readonly RoomMember<Presence>[]
   /** `self`, followed by `peers`. Each read returns a new array. */
-  readonly everyone: readonly (Room<Presence>['self'] | RoomPeer<Presence>)[]
+  readonly everyone: readonly (Room<Presence>['self'] | RoomMember<Presence>)[]
   /**
    * Your server's connections to the room. Your server joins briefly for `backend.send()`, and can
    * then read the room's messages like any member. It is not in `peers` and never becomes the host.
@@ -49,7 +53,7 @@ export interface Room<Presence extends object = AnyPresence>
    */
   readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
   /** Your own entry, with the room's `state`. Each change produces a new object. */
-  readonly self: RoomSelf<Presence> & DeclaredUser & Pick<Handle, 'state'>
+  readonly self: RoomSelf<Presence> & DeclaredLogin & Pick<Handle, 'state'>
   /**
    * The peer that has been connected to the room for the longest time, which may be you. Let it do
    * whatever only one peer should do, such as running a game. The `host` event reports changes.
@@ -162,12 +166,14 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
    * fire again when a peer merely reconnects.
    */
-  join(peer: RoomPeer<Presence>): void
+  join(peer: RoomMember<Presence>): void
   /**
    * A peer left the room, lost its access, or did not come back within the grace period of 30
    * seconds.
    */
-  leave(peer: RoomPeer<Presence>): void
+  leave(peer: RoomMember<Presence>): void
+  /** A peer's `presence`, `state`, `via` or user changed. */
+  update(peer: RoomMember<Presence>): void
   /**
    * `peers`, `self`, `presence`, `host` or `state` has changed. Use it to draw the room again.
    *

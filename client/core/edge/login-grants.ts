@@ -12,10 +12,10 @@ export class LoginGrants {
   readonly #auth: Auth
   readonly #userId: string
   readonly #clientClosed = new AbortController()
+  readonly #grantListeners: ((grant: LoginGrant) => void)[] = []
   #latest: LoginGrant | undefined
   #grantedAtMs = 0
   #isSigningOut = false
-  #onGrant: ((grant: LoginGrant) => void) | undefined
   #renewal: Promise<LoginGrant> | undefined
   /** Why the last renewal failed. Cleared by the next grant. */
   #renewalError: WaypostError | undefined
@@ -39,8 +39,8 @@ export class LoginGrants {
   }
 
   /** The listener is called with each later grant. */
-  setGrantListener(listener: (grant: LoginGrant) => void): void {
-    this.#onGrant = listener
+  addGrantListener(listener: (grant: LoginGrant) => void): void {
+    this.#grantListeners.push(listener)
   }
 
   /** Resolves when the client has to close, with the reason. */
@@ -61,7 +61,9 @@ export class LoginGrants {
   get renewalProblem(): WaypostError | undefined {
     const isWaiting = this.#renewal !== undefined && this.#renewalError === undefined
     return isWaiting
-      ? new WaypostError('edge-unreachable', 'the login handler has not answered')
+      ? new WaypostError('edge-unreachable', 'the login handler has not answered', {
+          hint: 'Check the route that `auth` names.',
+        })
       : this.#renewalError
   }
 
@@ -150,7 +152,10 @@ export class LoginGrants {
     this.#latest = grant
     this.#grantedAtMs = leaseClockMs()
     this.#renewalError = undefined
-    this.#onGrant?.(grant)
+
+    for (const listener of this.#grantListeners) {
+      listener(grant)
+    }
   }
 }
 

@@ -47,9 +47,9 @@ export class LoginSession implements Login {
     return this.#grants.latest
   }
 
-  /** Sets the one listener that is called with each new grant. */
-  setGrantListener(listener: (grant: LoginGrant) => void): void {
-    this.#grants.setGrantListener(listener)
+  /** The listener is called with each new grant. */
+  addGrantListener(listener: (grant: LoginGrant) => void): void {
+    this.#grants.addGrantListener(listener)
   }
 
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */

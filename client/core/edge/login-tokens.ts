@@ -6,6 +6,7 @@
 // the grant does not list.
 
 import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
+import type { LoginGrant } from '../../../protocol/core/access/login.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
@@ -26,6 +27,8 @@ export class LoginTokens implements TokenProvider {
    * the current token, so it gets a new one.
    */
   readonly #seenSockets = new WeakSet<object>()
+  #hasBeenRefused = false
+  #onRefusal: (() => void) | undefined
 
   constructor(grants: LoginGrants) {
     this.#grants = grants
@@ -33,6 +36,18 @@ export class LoginTokens implements TokenProvider {
 
   get isSigningOut(): boolean {
     return this.#grants.isSigningOut
+  }
+
+  /**
+   * The listener is called whenever even a new grant lacks a room or a document that the client
+   * needs. If that has happened while the client was starting, it is called at once.
+   */
+  setRefusalListener(listener: () => void): void {
+    this.#onRefusal = listener
+
+    if (this.#hasBeenRefused) {
+      listener()
+    }
   }
 
   /** Resolves to the latest token, in the form in which it is sent to the edge. */
@@ -52,7 +67,11 @@ export class LoginTokens implements TokenProvider {
 
     const mayReuseToken = isFirstAttempt && this.#isRecentAndCovers(roomOrDocument)
     if (!mayReuseToken) {
-      await this.#grants.renew()
+      const grant = await this.#grants.renew()
+      if (!covers(grant, roomOrDocument)) {
+        this.#hasBeenRefused = true
+        this.#onRefusal?.()
+      }
     }
 
     return this.latest()
@@ -72,16 +91,16 @@ export class LoginTokens implements TokenProvider {
 
   #isRecentAndCovers(name: string | undefined): boolean {
     const grant = this.#grants.latest
-    if (grant === undefined || this.#grants.ageMs > TOKEN_REUSE_MS) {
-      return false
-    }
-
-    const document = parseDocumentScope(name)
-    if (document !== undefined) {
-      return matches(grant.documents, document)
-    }
-
-    // Rooms with reserved names belong to features, and need not be listed in the grant.
-    return name === undefined || isReservedName(name) || matches(grant.rooms, name)
+    return grant !== undefined && this.#grants.ageMs <= TOKEN_REUSE_MS && covers(grant, name)
   }
+}
+
+function covers(grant: LoginGrant, name: string | undefined): boolean {
+  const document = parseDocumentScope(name)
+  if (document !== undefined) {
+    return matches(grant.documents, document)
+  }
+
+  // Rooms with reserved names belong to features, and need not be listed in the grant.
+  return name === undefined || isReservedName(name) || matches(grant.rooms, name)
 }

@@ -11,7 +11,7 @@ import {
   type MemberAccess,
 } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
+import type { Fields, PeerState, RoomMember, RoomPeer, Via } from '../api.ts'
 import { isServerUser, toContact } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 
@@ -47,9 +47,11 @@ export class MemberList {
   // ---- listed members ---------------------------------------------------------------------------
 
   /** The value of `room.peers`. The array stays the same until one of them changes. */
-  get peers(): readonly RoomPeer<Fields>[] {
+  get peers(): readonly RoomMember<Fields>[] {
     this.#cachedPeers ??= this.#listedSnapshots().filter((peer) => !isServerUser(peer))
-    return this.#cachedPeers
+
+    // Everyone but the server has joined with a token of the application, and so has its claims.
+    return this.#cachedPeers as readonly RoomMember<Fields>[]
   }
 
   /** The value of `room.servers`. */

@@ -7,7 +7,7 @@
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
-import type { Fields, HandleState, Room } from '../api.ts'
+import type { Contact, Fields, HandleState, Room } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -58,7 +58,7 @@ export class OwnMember {
     const { presence } = this
     const { state } = this.#room
     const { id, connectionId, access } = this.endpoint
-    const { userId, claims } = access ?? {}
+    const { userId, claims } = (access ?? {}) as Omit<Contact, 'id'>
 
     const last = this.#snapshot
     const isUnchanged =

@@ -32,7 +32,7 @@ export interface LoginRequest {
 }
 
 /** The body of a successful response: what the page needs to connect as this user. */
-export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents'> {
+export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents' | 'rights'> {
   readonly userId: string
   readonly token: string
   /** The peer id of the user's current identity. It is absent until the user has enrolled. */
@@ -55,6 +55,9 @@ export interface LoginRefusal {
   readonly message: string
   readonly hint: string
 }
+
+/** Begins the name of a room in which a refused client waits to learn that it has access again. */
+export const WAITING_ROOM_PREFIX = 'waypost/waiting/'
 
 /** The hint of every call that fails because the application's logins cannot be ended. */
 export const NEEDS_LOGIN_TIME = 'Pass `loggedInAt` to `backend.authorize()`.'

@@ -3,7 +3,8 @@
 
 /**
  * The claims that your server puts into tokens. Declare your own fields to type them there, and in
- * `peer.claims`.
+ * `peer.claims`. If a field is required, your login handler must give `claims`, and
+ * `waypost.claims` is always defined.
  *
  * @example
  * declare module 'waypost' {
@@ -53,6 +54,8 @@ export interface Channels {}
  * do. `userId` is then a `string` for everyone in a room, and for a document's peers. Elsewhere it
  * stays optional, because a peer can reach you there before the edge has named its user.
  *
+ * If your `Claims` have a required field, a room's `peers` and `self` then have `claims` too.
+ *
  * @example
  * declare module 'waypost' {
  *   interface Logins { required: true }
@@ -94,6 +97,15 @@ export type AnyPresence = keyof Presence extends never ? Fields : PartialPresenc
 
 /** Makes `userId` a `string` if you have declared that `Logins` are required. */
 export type DeclaredUser = Logins extends { required: true } ? { readonly userId: string } : unknown
+
+/** The `claims` of a login, which are required if your `Claims` have a required field. */
+export type LoginClaims =
+  Partial<DeclaredClaims> extends DeclaredClaims
+    ? { readonly claims?: Readonly<DeclaredClaims> | undefined }
+    : { readonly claims: Readonly<DeclaredClaims> }
+
+/** What every token says about its user, if you have declared that `Logins` are required. */
+export type DeclaredLogin = Logins extends { required: true } ? DeclaredUser & LoginClaims : unknown
 
 // ---- types derived from `Channels` --------------------------------------------------------------
 //

@@ -422,6 +422,7 @@ it.each<readonly [Access, number, number]>([
 
 it.each([
   ['waypost/group/a', 'join', 'dht'],
+  ['waypost/waiting/a', 'join', 'dht'],
   ['waypost/document:a/b', 'join', 'dht'],
   ['waypost/mesh', 'dht', 'join'],
   ['waypost/agreement', 'dht', 'join'],

@@ -11,10 +11,11 @@ import {
   useListener,
   useMailHistory,
   usePeers,
+  usePeople,
   useRoom,
   useSelf,
 } from 'waypost/react'
-import type { Access, Backend, LoginAccess } from 'waypost/server'
+import type { Access, Backend, createToken, LoginAccess } from 'waypost/server'
 
 declare module 'waypost' {
   interface Claims {
@@ -191,8 +192,24 @@ export async function server(backend: Backend): Promise<void> {
   expectTypeOf(user?.claims?.role).toEqualTypeOf<'teacher' | 'student' | undefined>()
 }
 
+type Role = 'teacher' | 'student'
+
+export function useClaimsOfMembers(room: Room, notes: SharedDocument): void {
+  expectTypeOf(room.everyone.map(({ claims }) => claims.role)).toEqualTypeOf<Role[]>()
+  room.on('update', (peer) => expectTypeOf(peer.claims.role).toEqualTypeOf<Role>())
+  expectTypeOf(usePeers(room, ({ claims }) => claims.role)).toEqualTypeOf<Role[]>()
+  expectTypeOf([...usePeople(room).values()].map((p) => p.claims.role)).toEqualTypeOf<Role[]>()
+
+  // The server has no claims, and it can send to a room. Only a room's document shows claims.
+  expectTypeOf(room.servers.map(({ claims }) => claims)).items.toBeNullable()
+  room.channel('chat').on('message', (_, { from }) => expectTypeOf(from.claims).toBeNullable())
+  expectTypeOf(usePeers(notes, ({ claims }) => claims)).items.toBeNullable()
+}
+
 export function claims(peer: Peer, waypost: LoggedInWaypost): void {
-  expectTypeOf(waypost.claims?.role).toEqualTypeOf<'teacher' | 'student' | undefined>()
+  expectTypeOf(waypost.claims.role).toEqualTypeOf<Role>()
+  expectTypeOf<{ userId: 'ada' }>().not.toExtend<LoginAccess>()
+  expectTypeOf<{ userId: 'ada' }>().not.toExtend<Parameters<typeof createToken>[1]>()
   expectTypeOf<{ userId: 'ada'; claims: { role: 'teacher' } }>().toExtend<LoginAccess>()
   expectTypeOf<{ userId: 'ada'; claims: { role: 'taecher' } }>().not.toExtend<LoginAccess>()
   expectTypeOf<{ claims: { role: 'taecher' } }>().not.toExtend<Access>()

@@ -16,6 +16,7 @@ import {
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
 import { createLease, type Lease, leaseLifetimeMs } from '../../../protocol/core/access/lease.ts'
+import { WAITING_ROOM_PREFIX } from '../../../protocol/core/access/login.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -217,8 +218,9 @@ function requiredAccess(network: string, right: Right | undefined, room?: string
     return { network, document, right: 'join' }
   }
 
-  // A group is a room in which the peers of a topic meet.
-  if (room?.startsWith(GROUP_PREFIX)) {
+  // A group is a room in which the peers of a topic meet, and a waiting room has only one
+  // client. Neither has to be listed in the token.
+  if (room?.startsWith(GROUP_PREFIX) || room?.startsWith(WAITING_ROOM_PREFIX)) {
     return { network, right: 'join' }
   }
 
