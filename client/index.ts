@@ -55,6 +55,7 @@ export type {
   RoomChannel,
   RoomFileOptions,
   RoomHost,
+  RoomMember,
   RoomPeer,
   RoomSelf,
   SendOptions,

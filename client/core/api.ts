@@ -23,6 +23,7 @@ export type {
   PresenceEvents,
   PresenceScope,
   Reachability,
+  RoomMember,
   RoomPeer,
   RoomSelf,
   To,
