@@ -11,11 +11,14 @@ export const RECONNECT_BASE_MS = 250
 export const RECONNECT_MAX_MS = 15_000
 
 /**
- * The delay before we reconnect if the browser itself has closed the socket. Firefox does so when a
- * navigation starts, and keeps running the old page until the new one arrives. If that page
- * rejoined its rooms, the others would see it leave twice. Worse, if it were unloaded in the middle
- * of connecting, it would look as if it had crashed, and stay listed for the whole grace period. We
- * do reconnect in the end, because a navigation can be cancelled.
+ * The delay before we reconnect from a page that seems to be navigating away. Such a page keeps
+ * running for a while. Firefox closes its sockets when the navigation starts, and runs it until the
+ * new page arrives. Chromium 156 runs its timers for tens of milliseconds after `pagehide`, before
+ * it freezes the page in the back/forward cache.
+ *
+ * If that page rejoined its rooms, the others would see it leave twice. Worse, if it were unloaded
+ * or frozen in the middle of connecting, it would look as if it had crashed, and stay listed for
+ * the whole grace period. We do reconnect in the end, because a navigation can be cancelled.
  */
 export const NAVIGATION_WAIT_MS = 5_000
 

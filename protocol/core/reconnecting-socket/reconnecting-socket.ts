@@ -265,6 +265,21 @@ export class ReconnectingSocket {
     this.#scheduleRetry(nowMs)
   }
 
+  /**
+   * Leaves because the page is being closed or cached, and postpones the next attempt. A page that
+   * is shown again reports `networkChanged`, which ends the wait.
+   */
+  onPageHidden(nowMs: number): void {
+    if (this.#isCurrent(this.#socketId)) {
+      this.reconnect(nowMs, { isLeaving: true })
+    }
+
+    if (this.#state === 'waiting' || this.#state === 'admitting') {
+      this.#state = 'waiting'
+      this.#stateEndsAtMs = nowMs + NAVIGATION_WAIT_MS
+    }
+  }
+
   /** Stops the machine without calling `onEnded`. */
   close(): void {
     if (this.#isCurrent(this.#socketId)) {
@@ -398,7 +413,7 @@ export class ReconnectingSocket {
     this.#state = 'waiting'
     this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * this.#backoff.next(nowMs)
     this.#owner.onLost(nowMs)
-    this.#owner.emit({ kind: 'interrupted', retryAtMs: this.#stateEndsAtMs })
+    this.#owner.emit({ kind: 'interrupted' })
   }
 
   // ---- keeping the socket alive -----------------------------------------------------------------

@@ -62,8 +62,8 @@ export type SocketEffect =
   /** `isLeaving` is false if we are only replacing the socket. */
   | { readonly kind: 'closeSocket'; readonly socket: number; readonly isLeaving: boolean }
   | { readonly kind: 'sendText'; readonly socket: number; readonly text: string }
-  /** The socket was lost, and the next attempt is at `retryAtMs`. */
-  | { readonly kind: 'interrupted'; readonly retryAtMs: number }
+  /** The socket was lost, and another attempt will follow. */
+  | { readonly kind: 'interrupted' }
 
 /** The edge's reasons for closing a socket after which there is no point in retrying. */
 export type FinalRefusal =

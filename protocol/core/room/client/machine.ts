@@ -225,10 +225,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'pageHidden':
         // The page is being closed or cached. We leave now, and join afresh if it ever resumes.
         this.#flush(nowMs, FINAL_MESSAGES)
-        if (this.state === 'joined') {
-          this.#socket.reconnect(nowMs, { isLeaving: true })
-        }
-        return
+        return this.#socket.onPageHidden(nowMs)
 
       case 'endOfTurn':
         return this.#flush(nowMs)

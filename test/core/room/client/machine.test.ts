@@ -3,6 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
+import { NEVER } from '../../../../protocol/core/base/units.ts'
 import {
   NAVIGATION_WAIT_MS,
   PONG_TIMEOUT_MS,
@@ -29,6 +30,16 @@ const joined = (...others: number[]) =>
 const broadcast = (scenario: Scenario, text: string) =>
   scenario.dispatch({ kind: 'broadcast', payload: new TextEncoder().encode(text) })
 const HOUR_MS = 3_600_000
+
+/** The client has lost its socket, and the pass for the next one is slow to come. */
+function waitingForPass(): Scenario {
+  const scenario = joined()
+  scenario.passes = 'awaited'
+  scenario.closes().after(RECONNECT_BASE_MS)
+  scenario.passes = 'given'
+
+  return scenario
+}
 
 describe('a join', () => {
   it('is complete after the welcome and the whole roster', () => {
@@ -197,6 +208,25 @@ describe('reconnection', () => {
       .after(NAVIGATION_WAIT_MS - 1)
     expect(scenario.opened).toEqual([1])
     expect(scenario.after(1 + RECONNECT_BASE_MS).opened).toEqual([1, 2])
+  })
+
+  // A page keeps running for a moment after `pagehide`. If it joined again in that time, it would
+  // be frozen before it could leave, and the others would list it for a whole grace period.
+  it.each([
+    ['in the room', () => joined(), [1]],
+    ['connecting', () => new Scenario().starts(), [1]],
+    ['waiting to reconnect', () => joined().closes(), []],
+    ['waiting for a pass', waitingForPass, []],
+  ])('has no socket between `pagehide` and `pageshow` if it was %s', (_state, prepare, closed) => {
+    const scenario = prepare().dispatch({ kind: 'pageHidden' })
+    scenario.dispatch({ kind: 'pass', pass: 'a late pass', renewAtMs: NEVER })
+    scenario.after(NAVIGATION_WAIT_MS - 1)
+    expect(scenario.opened).toEqual([1])
+    expect(scenario.closed).toEqual(closed)
+
+    // The host reports `pageshow` as a change of network.
+    scenario.dispatch({ kind: 'networkChanged' })
+    expect(scenario.opened).toEqual([1, 2])
   })
 
   it('skips the backoff delay when the network changes', () => {
