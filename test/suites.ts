@@ -147,7 +147,7 @@ function findFiles(patterns: readonly string[]): ReadonlySet<string> {
   return new Set(files)
 }
 
-function expandBraces(pattern: string): string[] {
+export function expandBraces(pattern: string): string[] {
   const [braces, choices = ''] = /\{(.+?)\}/.exec(pattern) ?? []
   if (braces === undefined) {
     return [pattern]

@@ -36,6 +36,22 @@ export function describeMutant(
   return `${text.slice(0, start.column - 1)}⟦${change}⟧${text.slice(endAt).replace(/ \/\/ .*/, '')}`.trim()
 }
 
+/** Counts the places in `source` to which a result of `describeMutant` could refer. */
+export function countOccurrences(source: string, mutant: string): number {
+  const [, before, code, after] = /^(.*)⟦(.*?) → .*⟧(.*)$/.exec(mutant) ?? []
+  if (before === undefined || code === undefined || after === undefined) {
+    throw new Error(`This mutant has no marked change: ${mutant}`)
+  }
+
+  // Only the changed code can span several lines, and its end is missing if it was too long.
+  const codePattern = escaped(code).replaceAll(' ', '\\s+').replace(/…$/, '[^]*?')
+  const pattern = `^ *${escaped(before)}${codePattern}${escaped(after)}(?: // .*)?$`
+
+  return source.match(new RegExp(pattern, 'gm'))?.length ?? 0
+}
+
+const escaped = (text: string) => text.replaceAll(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+
 export interface Explained {
   readonly file: string
   readonly mutant: string

@@ -47,7 +47,7 @@ const TRANSCRIPT = /\(\* @transcript (\S+) (\w+) \*\)/g
 
 const folder = join(root, 'proofs')
 const readIfExists = (path: string) => (existsSync(path) ? readFileSync(path, 'utf8') : '')
-const withoutComments = (text: string) => text.replaceAll(/\(\*[\s\S]*?\*\)/g, ' ')
+export const withoutComments = (text: string) => text.replaceAll(/\(\*[\s\S]*?\*\)/g, ' ')
 const digestOf = (text: string) =>
   createHash('sha256').update(text.replaceAll(/\s+/g, ' ').trim()).digest('hex').slice(0, 16)
 

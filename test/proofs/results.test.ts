@@ -1,7 +1,7 @@
 // Keeps the ProVerif models, their recorded results and the code's golden transcripts in step,
 // without running ProVerif.
 
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { root } from '../../scripts/paths.ts'
@@ -12,7 +12,12 @@ import {
   readModel,
   readResults,
   transcriptDigest,
+  withoutComments,
 } from './models.ts'
+
+const SOURCE_PATH = /\b(?:client|durable-objects|protocol|test|workers)\/[\w./-]+\.(?:ts|md)\b/g
+/** A private name, or one in camel case or with underscores. Other names look like prose. */
+const SOURCE_NAME = /#\w+|\b[A-Za-z][a-z]+[A-Z]\w*|\b[A-Z]+_\w+/g
 
 describe.each(modelNames())('the model %s', (name) => {
   const model = readModel(name)
@@ -45,10 +50,27 @@ describe.each(modelNames())('the model %s', (name) => {
   })
 
   it('names only source files that exist', () => {
-    const paths = model.text.match(
-      /\b(?:client|durable-objects|protocol|test|workers)\/[\w./-]+\.(?:ts|md)\b/g,
-    )
+    const paths = model.text.match(SOURCE_PATH)
     expect(paths?.filter((path) => !existsSync(join(root, path)))).toEqual([])
+  })
+
+  it('names only functions that occur in the source files beside them', () => {
+    const ownNames = new Set(withoutComments(model.cases[0]!.source).match(SOURCE_NAME))
+
+    const unknownNames = model.text.split('\n').flatMap((line) => {
+      const paths = line.match(SOURCE_PATH)
+      if (paths === null) {
+        return []
+      }
+
+      const source = paths.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
+      const sourceNames = new Set(source.match(SOURCE_NAME))
+      const names = line.match(SOURCE_NAME) ?? []
+
+      return names.filter((each) => !ownNames.has(each) && !sourceNames.has(each))
+    })
+
+    expect(unknownNames).toEqual([])
   })
 })
 
