@@ -7,8 +7,8 @@
 // Its field `seen` is the newest checkpoint that its author knew when making it. It is *ready* once
 // we have reached that checkpoint too, and each of its parents is settled or ready.
 //
-// The methods scan the pool instead of keeping indexes, because the pool is bounded, and each
-// vertex costs a signature check anyway.
+// `hasRoomFor` and `markReady` run for every arriving vertex, so they have indexes. The other
+// methods scan the pool, which is bounded.
 
 import { findTips, isExpired, totalBytes } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
@@ -21,6 +21,9 @@ export type FindVertex = (id: string) => Vertex | undefined
 
 export class Pool {
   readonly #pending = new Map<string, Vertex>()
+  readonly #pendingBytesByAuthor = new Map<string, number>()
+  /** The pending vertices that are not ready yet. */
+  readonly #unready = new Set<Vertex>()
   /**
    * Maps the ids of ready vertices to the checkpoint at which they became ready. Parents come
    * before their children.
@@ -47,7 +50,13 @@ export class Pool {
   }
 
   add(vertex: Vertex): void {
+    if (this.#pending.has(vertex.id)) {
+      return
+    }
+
     this.#pending.set(vertex.id, vertex)
+    this.#unready.add(vertex)
+    this.#pendingBytesByAuthor.set(vertex.author, this.#authorBytesWith(vertex))
   }
 
   /** An id begins with the vertex's `seen`, so the id alone tells whether it has expired. */
@@ -61,8 +70,12 @@ export class Pool {
 
   /** Returns false if the vertex would take its author over the limit on pending vertices. */
   hasRoomFor(vertex: Vertex, roles: Roles): boolean {
-    const byAuthor = [...this.#pending.values()].filter(({ author }) => author === vertex.author)
-    return totalBytes([...byAuthor, vertex]) <= pendingBytesMax(vertex.author, roles)
+    return this.#authorBytesWith(vertex) <= pendingBytesMax(vertex.author, roles)
+  }
+
+  /** Returns the size of an author's pending vertices together with this further one. */
+  #authorBytesWith({ author, bytes }: Vertex): number {
+    return (this.#pendingBytesByAuthor.get(author) ?? 0) + bytes.length
   }
 
   /** Marks the vertices that have become ready, and returns them. */
@@ -74,9 +87,10 @@ export class Pool {
     do {
       countBefore = newlyReady.length
 
-      for (const [id, vertex] of this.#pending) {
-        if (!this.#ready.has(id) && this.#meetsReadyConditions(vertex)) {
-          this.#ready.set(id, this.#checkpointNumber)
+      for (const vertex of this.#unready) {
+        if (this.#meetsReadyConditions(vertex)) {
+          this.#unready.delete(vertex)
+          this.#ready.set(vertex.id, this.#checkpointNumber)
           newlyReady.push(vertex)
         }
       }
@@ -93,13 +107,19 @@ export class Pool {
     this.#checkpointNumber = number
     this.#recentFinalIds = new Set(recent)
 
-    for (const [id, { author }] of this.#pending) {
-      if (this.isSettled(id) || !members.includes(author)) {
+    for (const [id, vertex] of this.#pending) {
+      if (this.isSettled(id) || !members.includes(vertex.author)) {
         this.#pending.delete(id)
+        this.#unready.delete(vertex)
       }
     }
 
     this.#pruneReady()
+
+    this.#pendingBytesByAuthor.clear()
+    for (const vertex of this.#pending.values()) {
+      this.#pendingBytesByAuthor.set(vertex.author, this.#authorBytesWith(vertex))
+    }
   }
 
   /**
