@@ -26,11 +26,11 @@ class Backend {
       host: {
         store: {
           read: (from, to, limit) =>
-            [...this.rows]
-              .filter(([key]) => key >= from && key < to)
-              .sort(([one], [other]) => (one < other ? -1 : 1))
+            [...this.rows.keys()]
+              .filter((key) => key >= from && key < to)
+              .sort()
               .slice(0, limit)
-              .map(([key, bytes]) => ({ key, bytes })),
+              .map((key) => ({ key, bytes: this.rows.get(key) as Uint8Array })),
           write: (changes) => {
             for (const [key, value] of changes) {
               value === undefined ? this.rows.delete(key) : this.rows.set(key, value)

@@ -3,6 +3,7 @@
 // (invariant 3 of protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node,
 // in workerd and in the simulator can share it.
 
+import { toMapKey } from '../../protocol/core/base/encoding.ts'
 import { isOwnEntry } from '../../protocol/core/room/origin.ts'
 import type { Frame, FrameOf, RosterMember } from '../../protocol/core/wire/frames.ts'
 import { toHex } from '../core/wire/notation.ts'
@@ -180,5 +181,5 @@ export function describeMember({
 }
 
 function connectionKey({ peer, session }: RosterMember): string {
-  return toHex(peer) + toHex(session)
+  return toMapKey(peer) + toMapKey(session)
 }

@@ -127,7 +127,11 @@ export class StreamsPeer {
     }
 
     const { out } = known
-    const data = Uint8Array.from({ length: bytes }, (_, i) => byteAt(out.salt, out.written + i))
+    const data = new Uint8Array(bytes)
+    for (let i = 0; i < bytes; i++) {
+      data[i] = byteAt(out.salt, out.written + i)
+    }
+
     out.written += bytes
     this.dispatch({ kind: 'write', stream: id, bytes: data })
   }

@@ -79,8 +79,15 @@ export function hex(text: string): Uint8Array {
   return Uint8Array.from(bytes)
 }
 
+const HEX_PAIRS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
+
 export function toHex(bytes: Uint8Array): string {
-  return [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join(' ')
+  const pairs: string[] = []
+  for (const byte of bytes) {
+    pairs.push(HEX_PAIRS[byte] as string)
+  }
+
+  return pairs.join(' ')
 }
 
 /** Splits a line into its bytes and the description, which are separated by at least two spaces. */

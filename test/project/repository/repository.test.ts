@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { root } from '../../../scripts/paths.ts'
+import { dist, root } from '../../../scripts/paths.ts'
 import { exists, read, readJson, trackedFiles } from './repository-files.ts'
 
 const manifest = readJson('package.json')
@@ -55,6 +55,8 @@ describe('the repository', () => {
     const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
       cwd: root,
       encoding: 'utf8',
+      // The script imports most of the simulations, which the test processes have compiled already.
+      env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache') },
     })
     const jobs = [...read('.github/workflows/nightly.yml').matchAll(/^ {10}- (.+)$/gm)]
     expect(jobs.length).toBeGreaterThan(0)

@@ -9,7 +9,6 @@ import {
   forEachLeadingCommentRange,
   forEachTrailingCommentRange,
 } from 'typescript/unstable/ast/scanner'
-import { createVirtualFileSystem } from 'typescript/unstable/fs'
 import { API } from 'typescript/unstable/sync'
 
 export interface Source {
@@ -44,22 +43,29 @@ const COMPILER_OPTIONS = {
 
 // All calls share one compiler instance, because starting it takes longer than parsing the whole
 // repository. The compiler exits together with the test process.
-const files = createVirtualFileSystem({})
-const api = new API({ fs: files })
+//
+// It gets only a callback for reading. With a whole virtual file system, it would ask this process
+// about every place in which an import might be found, and that takes most of the time.
+const files = new Map<string, string>()
+const api = new API({ fs: { readFile: (path) => files.get(path) ?? null } })
 let programs = 0
+let openProjects: string[] = []
 
 /** Parses the given source texts, keyed by path, as a separate program. */
 export function parse(texts: Readonly<Record<string, string>>): readonly Source[] {
   const folder = `/source-${programs++}`
   const config = `${folder}/tsconfig.json`
   const paths = Object.keys(texts)
-  files.writeFile?.(config, JSON.stringify({ compilerOptions: COMPILER_OPTIONS, files: paths }))
+  files.set(config, JSON.stringify({ compilerOptions: COMPILER_OPTIONS, files: paths }))
 
   for (const path of paths) {
-    files.writeFile?.(`${folder}/${path}`, texts[path] ?? '')
+    files.set(`${folder}/${path}`, texts[path] ?? '')
   }
 
-  using snapshot = api.updateSnapshot({ openProjects: [config] })
+  // Every update would revisit the projects that are still open.
+  using snapshot = api.updateSnapshot({ openProjects: [config], closeProjects: openProjects })
+  openProjects = [config]
+
   const project = snapshot.getProject(config)
   return paths.map((path) => {
     const tree = project?.program.getSourceFile(`${folder}/${path}`)
@@ -83,6 +89,16 @@ export function walk(node: Node, visit: (node: Node, ancestors: readonly Node[])
   enter(node)
 }
 
+/** Remembers the result of a query for each file, because several rules make the same ones. */
+function oncePerSource<Result>(query: (source: Source) => Result): (source: Source) => Result {
+  const results = new WeakMap<Source, Result>()
+  return (source) => {
+    const result = results.get(source) ?? query(source)
+    results.set(source, result)
+    return result
+  }
+}
+
 /** Returns the line on which a node begins, without the comments before it. */
 export function lineOf(source: Source, node: Node): number {
   return lineAt(source, node.getStart(source.tree))
@@ -96,7 +112,7 @@ function lineAt(source: Source, position: number): number {
  * Returns all modules that a file refers to in imports, re-exports, `import()` and
  * `import('x').Type`.
  */
-export function importsOf(source: Source): readonly Import[] {
+export const importsOf = oncePerSource((source): readonly Import[] => {
   const found: Import[] = []
   const add = (node: Node, specifier: Node | undefined): void => {
     if (specifier !== undefined && is.isStringLiteral(specifier)) {
@@ -115,7 +131,7 @@ export function importsOf(source: Source): readonly Import[] {
   })
 
   return found
-}
+})
 
 export interface Comment {
   readonly text: string
@@ -123,7 +139,7 @@ export interface Comment {
 }
 
 /** Returns the comments of a file. Text inside strings and templates does not count. */
-export function commentsOf(source: Source): readonly Comment[] {
+export const commentsOf = oncePerSource((source): readonly Comment[] => {
   const found = new Map<number, Comment>()
   const add = (position: number, end: number): void => {
     found.set(position, { text: source.text.slice(position, end), line: lineAt(source, position) })
@@ -134,7 +150,7 @@ export function commentsOf(source: Source): readonly Comment[] {
   })
 
   return [...found.values()]
-}
+})
 
 const FUNCTIONS = new Set([
   SyntaxKind.FunctionDeclaration,

@@ -108,13 +108,27 @@ const simulated = (sizes: KeySizes): Plugin => ({
   },
 })
 
+/** Runs a new copy of the product with the given globals. */
+type Instantiate = (globals: Readonly<Record<string, unknown>>) => unknown
+
+/** Bundling takes a second or two, so the test files of a process share the result. */
+const compiled = new Map<string, Promise<Instantiate>>()
+
 /**
  * Bundles modules, and resolves to a function that runs a new copy of them with the given globals.
  * That function returns all of their exports, and their variables as `modules`. `entries` are paths
  * from the repository's root. The edge and the client need separate ones, because they are checked
  * with different global types.
  */
-export async function compileProduct(entries: readonly string[], sizes = KEY_SIZES) {
+export function compileProduct(entries: readonly string[], sizes = KEY_SIZES) {
+  const key = JSON.stringify([entries, sizes])
+  const compiling = compiled.get(key) ?? compile(entries, sizes)
+  compiled.set(key, compiling)
+
+  return compiling
+}
+
+async function compile(entries: readonly string[], sizes: KeySizes): Promise<Instantiate> {
   const contents = entries.map((path) => `export * from './${path}'`).join('\n')
   const { outputFiles } = await build({
     stdin: { contents, resolveDir: root, loader: 'ts' },
@@ -143,10 +157,13 @@ export async function compileProduct(entries: readonly string[], sizes = KEY_SIZ
     .replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
     .replace(PRIVATE_FIELD, 'get "$1"() { return this.$1 } $1')
 
-  let run: ReturnType<typeof compileFunction> | undefined
-  return (globals: Readonly<Record<string, unknown>>): unknown => {
+  const runsByParameters = new Map<string, ReturnType<typeof compileFunction>>()
+  return (globals) => {
     const parameters = ['moduleVariables', ...Object.keys(globals)]
-    run ??= compileFunction(`${code}\nreturn product`, parameters, { filename: 'product.js' })
+    const run =
+      runsByParameters.get(parameters.join()) ??
+      compileFunction(`${code}\nreturn product`, parameters, { filename: 'product.js' })
+    runsByParameters.set(parameters.join(), run)
 
     const modules = new ModuleVariables()
     return { ...run(modules, ...Object.values(globals)), modules }

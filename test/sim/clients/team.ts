@@ -39,8 +39,6 @@ export interface TeamOptions {
   readonly vars?: Readonly<Record<string, unknown>>
 }
 
-let compiling: ReturnType<typeof compileProduct> | undefined
-
 /**
  * Starts a closed edge that has no users yet.
  *
@@ -51,8 +49,7 @@ let compiling: ReturnType<typeof compileProduct> | undefined
  * await team.until(() => notes.state === 'connected')
  */
 export async function startTeam(options: TeamOptions = {}): Promise<Team> {
-  compiling ??= compileProduct(ENTRIES, SIZES)
-  const instantiate = await compiling
+  const instantiate = await compileProduct(ENTRIES, SIZES)
   const product = instantiate({ ...browserGlobals(), toyCrypto: toyCrypto(SIZES) })
 
   return new Team(product as Sdk & EdgeCode, options)

@@ -3,7 +3,7 @@
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../../../protocol/core/base/bytes.ts'
 import {
   PASSPHRASE_ROUNDS,
   passphraseKey,
@@ -27,6 +27,23 @@ import { fixedSuite } from '../../crypto/golden.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const keepingOf = (name: string): StorageCrypto => ({ subtle, suite: fixedSuite(name) })
+
+/**
+ * A real key derivation takes a large part of a second. This one runs a single round, and adds the
+ * number of rounds to the salt, so that the key still depends on it.
+ */
+function withFastDerivation(keeping: StorageCrypto): StorageCrypto {
+  const deriveBits = (algorithm: Pbkdf2Params, key: CryptoKey, bits: number) => {
+    const salt = concat([algorithm.salt as Uint8Array, utf8(String(algorithm.iterations))])
+    return crypto.subtle.deriveBits({ ...algorithm, salt, iterations: 1 }, key, bits)
+  }
+  const fastSubtle = new Proxy(crypto.subtle, {
+    get: (real, name) => (name === 'deriveBits' ? deriveBits : Reflect.get(real, name).bind(real)),
+  })
+
+  return { ...keeping, subtle: fastSubtle as unknown as Subtle }
+}
+
 const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i)
 
 const deviceKey = () =>
@@ -104,10 +121,14 @@ const GOLDEN =
   'waypost-backup-1-AAknwEe-vWflXR7pA1elziKycDHlWFVk7WkCpphpFbAQo20qfZgxP-A5PrxbIzqX_Y1aErPjpnCrg-JVJRvBMv4-Tndx28bV'
 
 describe('a backup', () => {
-  const keeping = keepingOf('backup')
+  const keeping = withFastDerivation(keepingOf('backup'))
 
   it('matches the golden text for a fixed seed, passphrase and salt', async () => {
     expect(await makeBackup(keepingOf('golden'), ROOT, 'correct horse')).toBe(GOLDEN)
+  })
+
+  it('restores the seed from the golden text', async () => {
+    expect(await openBackup(keepingOf('golden'), GOLDEN, 'correct horse')).toEqual(ROOT)
   })
 
   it('can be decrypted with Node’s crypto by following the documentation', () => {
@@ -172,7 +193,7 @@ describe('a backup', () => {
 })
 
 describe('an identity record', () => {
-  const keeping = keepingOf('kept')
+  const keeping = withFastDerivation(keepingOf('kept'))
   const about: IdentityMetadata = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
   const locked: IdentityMetadata = { ...about, locked: true }
 
