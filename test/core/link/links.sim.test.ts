@@ -7,6 +7,7 @@ import type { Client } from '../../sim/client-host.ts'
 import { DirectConnection } from '../../sim/direct-connection.ts'
 import { type Conditions, GOOD_NETWORK, POOR_NETWORK } from '../../sim/network.ts'
 import { RoomSimulation } from '../../sim/room-simulation.ts'
+import { cases } from '../../support/cases.ts'
 
 const BAD_NETWORK: Conditions = { lossShare: 0.2, duplicateShare: 0.1, jitterMs: 300 }
 
@@ -124,7 +125,7 @@ function expectAllDelivered(sim: RoomSimulation): void {
 }
 
 describe('between two clients', () => {
-  it.each([1, 2, 3, 4, 5, 6, 7, 8])(
+  it.each([1, 2, 3, 4, 5, 6, 7, 8].slice(0, cases(8, 3)))(
     'all messages arrive while connections break and paths change (seed %i)',
     (seed) => {
       const sim = gathered(seed, 2, GOOD_NETWORK)
@@ -162,16 +163,21 @@ describe('a message to a peer that appears to be gone', () => {
 })
 
 describe('with many clients', () => {
-  it.each([
+  const crowds = [
     [5, 31],
-    [10, 32],
     [20, 33],
+    [10, 32],
     [50, 34],
-  ])('all messages between %i clients arrive on an unreliable network', (people, seed) => {
-    const sim = gathered(seed, people, POOR_NETWORK)
-    talk(sim, { minutes: 3, incidentEveryMs: 1_000, messageEveryMs: 40 })
-    expectAllDelivered(sim)
-  })
+  ] as const
+
+  it.each(crowds.slice(0, cases(4, 2)))(
+    'all messages between %i clients arrive on an unreliable network',
+    (people, seed) => {
+      const sim = gathered(seed, people, POOR_NETWORK)
+      talk(sim, { minutes: 3, incidentEveryMs: 1_000, messageEveryMs: 40 })
+      expectAllDelivered(sim)
+    },
+  )
 
   it('while clients join and leave, senders learn the outcome of every message, and none arrives twice in a session', () => {
     const sim = gathered('lives', 10, POOR_NETWORK)

@@ -7,6 +7,7 @@ import { measuredLatency } from '../../../sim/latency.ts'
 import { type Conditions, GOOD_NETWORK, POOR_NETWORK } from '../../../sim/network.ts'
 import { Random } from '../../../sim/random.ts'
 import { RoomSimulation } from '../../../sim/room-simulation.ts'
+import { cases } from '../../../support/cases.ts'
 
 const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts promises removal within 45 s.
 
@@ -53,7 +54,7 @@ function churn(
 }
 
 describe('with members joining and leaving at random', () => {
-  it.each([1, 2, 3, 4, 5, 6])(
+  it.each([1, 2, 3, 4, 5, 6].slice(0, cases(6, 2)))(
     'all members agree on the roster, with no stale entries (seed %i)',
     (seed) => {
       const sim = churn(seed, 12, GOOD_NETWORK)
@@ -62,12 +63,17 @@ describe('with members joining and leaving at random', () => {
     },
   )
 
-  it.each([11, 12, 13])('the room stays consistent on an unreliable network (seed %i)', (seed) => {
-    expect(churn(seed, 12, POOR_NETWORK).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
-  })
+  it.each([11, 12, 13].slice(0, cases(3, 1)))(
+    'the room stays consistent on an unreliable network (seed %i)',
+    (seed) => {
+      expect(churn(seed, 12, POOR_NETWORK).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
+    },
+  )
 
   it('all rosters are correct with fifty members', () => {
-    expect(churn('fifty', 50, GOOD_NETWORK, 400).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
+    expect(churn('fifty', 50, GOOD_NETWORK, cases(400, 200)).oldestGhostMs).toBeLessThan(
+      GHOST_MS_MAX,
+    )
   })
 
   it('the simulation gives the same result for the same seed, and a different result for a different seed', () => {
