@@ -19,7 +19,7 @@ import type { Project } from './project.ts'
 import { setUpTurn } from './turn-setup.ts'
 import { writeWorker } from './worker-config.ts'
 import { listSecrets, requireLogin, runDeploy, upload } from './wrangler.ts'
-import { readWranglerConfig } from './wrangler-config.ts'
+import { readWranglerConfig, type WranglerConfig } from './wrangler-config.ts'
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -59,8 +59,8 @@ async function deployOwnWorker(
 ): Promise<void> {
   await prepareOwnAssets(project, prebuiltFolder)
 
-  const target = await readTarget(project, options, {
-    configPath: project.wranglerConfigPath,
+  const config = await readWranglerConfig(project, project.wranglerConfigPath)
+  const target = targetOf(config, options, {
     configFlags: [],
     nameFlags: [],
     assetFlags: prebuiltFolder === undefined ? [] : ['--assets', prebuiltFolder],
@@ -98,10 +98,9 @@ async function deployGeneratedWorker(
       ? await project.buildSite()
       : project.requireSiteFolder(prebuiltFolder)
   const workFolder = project.ensureWorkFolder('deploy')
-  const { name, configPath } = await writeWorker(project, workFolder, site)
+  const { name, configPath, runtimeConfig } = await writeWorker(project, workFolder, site)
 
-  const target = await readTarget(project, options, {
-    configPath,
+  const target = targetOf(runtimeConfig, options, {
     configFlags: ['--config', configPath],
     nameFlags: ['--name', name],
     assetFlags: [],
@@ -121,9 +120,8 @@ async function deployGeneratedWorker(
   release.record()
 }
 
-/** Where a Worker is configured, and the flags for whatever wrangler would not find by itself. */
+/** The flags for whatever wrangler would not find by itself. */
 interface WorkerLocation {
-  readonly configPath: string | undefined
   readonly configFlags: readonly string[]
   /** Identifies the Worker in the commands that we suggest to the user. */
   readonly nameFlags: readonly string[]
@@ -138,12 +136,11 @@ interface Target extends WorkerLocation {
   readonly accountFlags: readonly string[]
 }
 
-async function readTarget(
-  project: Project,
+function targetOf(
+  config: WranglerConfig,
   { isTemporary }: DeployOptions,
   location: WorkerLocation,
-): Promise<Target> {
-  const config = await readWranglerConfig(project, location.configPath)
+): Target {
   warnOfInvocationLogs(config)
 
   // As in wrangler, CLOUDFLARE_ENV selects one of the configuration's environments.
@@ -183,9 +180,6 @@ async function publish(project: Project, target: Target, options: DeployOptions)
     say("With --temporary, you accept Cloudflare's Terms of Service and Privacy Policy.")
   }
 
-  const accounts = options.isTemporary ? [] : requireLogin(project)
-  const onlyAccountId = accounts.length === 1 ? accounts[0]?.id : undefined
-
   const existingSecrets = listSecrets(project, workerFlags)
   const production = productionSettings(vars, existingSecrets)
 
@@ -200,7 +194,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   const turn = options.withTurn
     ? await setUpTurn({
         workerName: target.name,
-        accountId: target.accountId ?? onlyAccountId,
+        accountId: target.accountId ?? findOnlyAccountId(project),
         vars,
         secrets: existingSecrets,
         allowsTurnOnOpenEdge: options.allowsTurnOnOpenEdge,
@@ -229,6 +223,11 @@ async function publish(project: Project, target: Target, options: DeployOptions)
     setSecretCommand(target, SECRET_PLACEHOLDER),
   )
   warnOfOpenEdge({ ...production, ...turn?.secrets }, setSecretCommand(target, 'TOKEN_SECRET'))
+}
+
+function findOnlyAccountId(project: Project): string | undefined {
+  const accounts = requireLogin(project)
+  return accounts.length === 1 ? accounts[0]?.id : undefined
 }
 
 function createMissingSecrets(existing: readonly string[], target: Target) {

@@ -26,7 +26,7 @@ export interface WrittenWorker {
   /**
    * The same configuration for other tools, without the keys that only wrangler's bundler knows.
    */
-  readonly runtimeConfig: Pick<WranglerConfig, 'vars' | 'durable_objects'> & {
+  readonly runtimeConfig: Omit<WranglerConfig, 'exports'> & {
     readonly main: string
     readonly compatibility_flags: readonly string[]
     readonly assets: { readonly directory: string }

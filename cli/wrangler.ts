@@ -44,6 +44,11 @@ export function listSecrets(project: Project, flags: readonly string[]): readonl
     )
   }
 
+  // Each start of wrangler takes seconds, so we check the login only to explain a failure.
+  if (!flags.includes('--temporary')) {
+    requireLogin(project)
+  }
+
   throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
 }
 

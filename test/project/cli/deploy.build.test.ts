@@ -163,11 +163,14 @@ it("adds the dashboard to the site of an application's own Worker", async () => 
   expect(api.assets).toEqual(expect.arrayContaining(['/index.html', '/_waypost/waypost.js']))
 })
 
-it('deploys without a login to a temporary account', async () => {
+it('asks for a login, and deploys without one only to a temporary account', async () => {
   using api = new CloudflareApi()
   const { app, variables } = await setUp(api)
 
   const loggedOut = { ...variables, CLOUDFLARE_API_TOKEN: undefined }
+  const refused = await app.runWith(loggedOut, 'deploy')
+  expect(refused).toEqual({ ok: false, output: expect.stringContaining('You are not logged in') })
+
   const { ok, output } = await app.runWith(loggedOut, 'deploy', '--temporary')
 
   expect(ok, output).toBe(true)
