@@ -3,8 +3,11 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
 import { getApplicationRoom } from '../../client/core/host/room-access.ts'
+import { cheapenPasswords } from '../support/cheap-passwords.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+
+cheapenPasswords()
 
 const password = 'open sesame'
 let edge: LocalEdge

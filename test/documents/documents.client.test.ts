@@ -20,10 +20,13 @@ import type { Waypost } from '../../client/index.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import { cheapenPasswords } from '../support/cheap-passwords.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, withAccess, withAccessFor } from '../support/tokens.ts'
 import { accessOf, body, rawSocket, saved, shows, synced, text } from './helpers.ts'
+
+cheapenPasswords()
 
 const DOCUMENT_BYTES_MAX = 900_000
 const password = 'correct horse'

@@ -11,11 +11,14 @@ import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { cheapenPasswords } from '../support/cheap-passwords.ts'
 import { closeDiscarding, newRoom } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { body, shows, synced, text } from './helpers.ts'
+
+cheapenPasswords()
 
 const password = 'correct horse'
 let edges: Record<'open' | 'closed', LocalEdge>
@@ -29,6 +32,10 @@ beforeAll(async () => {
 })
 afterAll(() => Promise.all(Object.values(edges).map((edge) => edge.stop())))
 
+/** A client that cannot save its edits takes nine seconds to close, so the next test goes ahead. */
+const closings: Promise<unknown>[] = []
+afterAll(() => Promise.all(closings))
+
 /**
  * Connects peers that share a room of the application, and resolves when each has a direct link to
  * all others.
@@ -37,9 +44,8 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   const name = newRoom()
   const peers: Waypost[] = []
-  onTestFinished(async () => {
-    await proxy.close()
-    await Promise.all(peers.map(closeDiscarding))
+  onTestFinished(() => {
+    closings.push(Promise.all(peers.map(closeDiscarding)).finally(() => proxy.close()))
   })
 
   for (const options of users) {

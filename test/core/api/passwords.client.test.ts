@@ -8,9 +8,12 @@ import { meet } from '../../../client/core/host/meet.ts'
 import { getLinks } from '../../../client/core/internals.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { NodeMember, newJoin } from '../../support/node-member.ts'
+
+cheapenPasswords()
 
 const password = 'correct horse'
 const SLOW = { timeout: 30_000 }

@@ -22,12 +22,15 @@ import { wire as peerjs } from '../../compat/peerjs/library.ts'
 import { wire as tracker } from '../../compat/tracker/library.ts'
 import { wire as yWebrtc } from '../../compat/y-webrtc/library.ts'
 import { body, saved, text } from '../../documents/helpers.ts'
+import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { openClient } from '../../support/clients.ts'
 import { ADMIN_TOKEN } from '../../support/cloud-edge.ts'
 import { buildFromSource } from '../../support/local-edge.ts'
 import { TEST_SECRET } from '../../support/passes.ts'
 import type { NodeOptions } from '../../support/relay-client.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
+
+cheapenPasswords()
 
 const NEW_SECRET = 'c-secret-of-no-deployment-used-in-tests-only'
 const directory = mkdtempSync(join(tmpdir(), 'waypost-stale-'))
