@@ -155,8 +155,10 @@ describe('the playground on a local edge', () => {
         .toString('latin1')
         .replace(/[^ -~]/g, '·')
 
+    const missingFrom = (wire: string) => shown.filter((frame) => !wire.includes(frame))
+
     expect(shown.length).toBeGreaterThan(10)
-    await expect.poll(() => shown.filter((frame) => !readWire().includes(frame))).toEqual([])
+    await expect.poll(() => missingFrom(readWire())).toEqual([])
     expect(readWire()).not.toMatch(/secret cake|Still there|for later|no server/)
 
     // WebRTC's signaling is not encrypted, so a search does find what is there.

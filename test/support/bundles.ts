@@ -3,19 +3,19 @@
 // source files are unchanged.
 
 import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { type BuildOptions, build, version } from 'esbuild'
 import { dist, root } from '../../scripts/paths.ts'
 
 interface Bundle {
-  /** The hash of each source file, by path. */
+  /** The stamp of each source file, by path. */
   readonly inputs: Readonly<Record<string, string>>
   readonly files: Readonly<Record<string, string>>
 }
 
 const FOLDER = join(dist, 'test-bundles')
-const digest = (content: string | Uint8Array) => createHash('sha256').update(content).digest('hex')
+const digest = (content: string) => createHash('sha256').update(content).digest('hex')
 
 /** Returns the output of esbuild for these options: the text of each file, by name. */
 export async function bundled(
@@ -30,8 +30,8 @@ export async function bundled(
 function readCached(path: string): Bundle | undefined {
   try {
     const bundle: Bundle = JSON.parse(readFileSync(path, 'utf8'))
-    for (const [input, cachedDigest] of Object.entries(bundle.inputs)) {
-      if (digestFile(input) !== cachedDigest) {
+    for (const [input, cachedStamp] of Object.entries(bundle.inputs)) {
+      if (stampOf(input) !== cachedStamp) {
         return undefined
       }
     }
@@ -55,7 +55,7 @@ async function buildAndCache(options: BuildOptions, path: string): Promise<Bundl
   // Inline source code is part of the options, so the cache key already covers it.
   const files = Object.keys(metafile.inputs).filter((input) => existsSync(join(root, input)))
   const bundle: Bundle = {
-    inputs: Object.fromEntries(files.map((input) => [input, digestFile(input)])),
+    inputs: Object.fromEntries(files.map((input) => [input, stampOf(input)])),
     files: Object.fromEntries(outputFiles.map(({ path, text }) => [basename(path), text])),
   }
   mkdirSync(dirname(path), { recursive: true })
@@ -68,6 +68,8 @@ async function buildAndCache(options: BuildOptions, path: string): Promise<Bundl
   return bundle
 }
 
-function digestFile(input: string): string {
-  return digest(readFileSync(join(root, input)))
+/** Changes whenever the file is written. Hashing all sources would slow down each edge's start. */
+function stampOf(input: string): string {
+  const { size, mtimeNs } = statSync(join(root, input), { bigint: true })
+  return `${size} ${mtimeNs}`
 }

@@ -6,5 +6,10 @@ import { join } from 'node:path'
 import { afterAll } from 'vitest'
 import { dist } from '../../scripts/paths.ts'
 
-enableCompileCache(join(dist, 'compile-cache'))
+const folder = join(dist, 'compile-cache')
+
+enableCompileCache(folder)
+// The programs that tests start use the cache too, if they inherit this variable.
+process.env.NODE_COMPILE_CACHE ??= folder
+
 afterAll(() => flushCompileCache())

@@ -84,10 +84,11 @@ export class ServedEdge implements AsyncDisposable {
   up(): Promise<void> {
     const { folder, cli = CLI, args = [], env, onLog } = this.#options
     const all = [cli, 'serve', '--listen', `127.0.0.1:${this.port}`, '--data', this.data, ...args]
+    const { PATH, NODE_COMPILE_CACHE } = process.env
     const child = spawn(process.execPath, all, {
       cwd: folder,
       // With `npm_command`, the server stops by itself if this process is killed.
-      env: { PATH: process.env.PATH, npm_command: 'test', ...env },
+      env: { PATH, NODE_COMPILE_CACHE, npm_command: 'test', ...env },
       stdio: ['ignore', 'pipe', 'pipe'],
       detached: true,
     })

@@ -111,6 +111,7 @@ export class CloudflareApi implements Disposable {
       WRANGLER_SEND_METRICS: 'false',
       WRANGLER_SEND_ERROR_REPORTS: 'false',
       NO_COLOR: '1',
+      NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? '',
     }
   }
 
