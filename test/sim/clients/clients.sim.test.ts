@@ -21,7 +21,7 @@ const seedsFrom = (first: number, count: number) =>
   Array.from({ length: count }, (_, at) => first + at)
 
 it('upholds the delivery guarantees in random schedules', { timeout: 180_000 }, async () => {
-  expect(await violationsOf(seedsFrom(1, cases(230, 10)))).toEqual([])
+  expect(await violationsOf(seedsFrom(1, cases(230, 30)))).toEqual([])
 })
 
 it('upholds the delivery guarantees in the schedules that failed in the past', async () => {
