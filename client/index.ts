@@ -36,6 +36,7 @@ export type {
   IdentitySecret,
   IncomingFile,
   JoinOptions,
+  ListenerOptions,
   LoggedInWaypost,
   MailOptions,
   MailReceipt,

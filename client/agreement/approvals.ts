@@ -94,8 +94,7 @@ export class ApprovalRequests {
     this.#policy = 'ask-application'
     this.#scheduleRestart()
 
-    // Two handles may pass the same function, so each registers a wrapper of its own.
-    const removeApprover = this.#approvers.add('approve', (proposal) => approve(proposal))
+    const removeApprover = this.#approvers.add('approve', approve)
     handle.addCleanup(removeApprover)
     handle.addCleanup(this.#scheduleRestart)
   }

@@ -12,7 +12,15 @@ export type {
   Waypost,
 } from './api/client.ts'
 export type { Connecting, ConnectOptions, Feature } from './api/connect.ts'
-export type { CallOptions, Closable, Handle, HandleEvents, HandleState, On } from './api/handles.ts'
+export type {
+  CallOptions,
+  Closable,
+  Handle,
+  HandleEvents,
+  HandleState,
+  ListenerOptions,
+  On,
+} from './api/handles.ts'
 export type { Identities, IdentitySecret, PersistentIdentity } from './api/identities.ts'
 export type { MailOptions, MailReceipt, MessageInfo, Receipt, SendOptions } from './api/messages.ts'
 export type {

@@ -152,7 +152,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       block: (peer, isBlocked = true) => setBlockedAndSave(this, peer, isBlocked),
       signOut: (options) => this.#signOut(options),
       status: () => buildStatus(this),
-      on: (event, listener) => this.listeners.add(event, listener),
+      on: (event, listener, options) => this.listeners.add(event, listener, options),
       close,
       [Symbol.asyncDispose]: close,
     } as Waypost

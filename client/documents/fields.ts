@@ -93,13 +93,13 @@ export function fields<T>(
     },
     delete: (key) => doc.transact(() => deleteVersions(map, key)),
     keys,
-    on(event, listener) {
+    on(event, listener, listenerOptions) {
       // Report existing conflicts to the first listener.
       if (event === 'conflict' && !listeners.has(event)) {
         queueMicrotask(() => keys().forEach(reportConflict))
       }
 
-      return listeners.add(event, listener)
+      return listeners.add(event, listener, listenerOptions)
     },
   }
 }

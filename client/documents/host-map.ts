@@ -218,38 +218,38 @@ function keepOnly(writes: YArray<unknown>, standing: Write[]): void {
   }
 }
 
-/** Observes the array only while there are listeners, because a document can outlive many maps. */
+/** Stops observing the array once nobody listens, because a document can outlive many maps. */
 function createOn(writes: YArray<unknown>): HostMap<AnyValues>['on'] {
   type Events = { change(changes: HostMapChange<AnyValues>[]): void }
   const listeners = new Listeners<Events>('hostMap', ['change'])
   let isObserving = false
   let reported: EncodedValues = new Map()
 
-  // A write may change nothing, because it has been overruled or repeats the value.
-  const emitChange = () => {
+  const onWrite = () => {
+    if (!listeners.has('change')) {
+      isObserving = false
+      writes.unobserve(onWrite)
+      return
+    }
+
     const current = readValues(listWrites(writes))
     const changes = listChanges(reported, current)
     reported = current
 
+    // A write may change nothing, because it has been overruled or repeats the value.
     if (changes.length > 0) {
       listeners.emit('change', changes)
     }
   }
 
-  return (event, listener) => {
-    const removeListener = listeners.add(event, listener)
+  return (event, listener, options) => {
+    const remove = listeners.add(event, listener, options)
     if (!isObserving) {
       isObserving = true
       reported = readValues(listWrites(writes))
-      writes.observe(emitChange)
+      writes.observe(onWrite)
     }
 
-    return () => {
-      removeListener()
-      if (isObserving && !listeners.has(event)) {
-        isObserving = false
-        writes.unobserve(emitChange)
-      }
-    }
+    return remove
   }
 }

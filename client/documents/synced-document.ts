@@ -106,7 +106,8 @@ export class SyncedDocument extends DocumentStatus {
 
   // ---- events and waiting -----------------------------------------------------------------------
 
-  readonly on: On<SyncedDocumentEvents> = (event, listener) => this.#listeners.add(event, listener)
+  readonly on: On<SyncedDocumentEvents> = (event, listener, options) =>
+    this.#listeners.add(event, listener, options)
 
   /** Emits `members` and `status` events if anything has changed since the last call. */
   reportChanges(): void {

@@ -136,7 +136,7 @@ export class Finder {
       get peers() {
         return members.peers
       },
-      on: (event, handler) => this.#listeners.add(event, handler),
+      on: (event, listener, options) => this.#listeners.add(event, listener, options),
       close,
       [Symbol.asyncDispose]: close,
     }

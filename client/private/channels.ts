@@ -128,9 +128,9 @@ export class PrivateChannels {
       send: async (message, options) => send(message, this.#readOptions('send', options)),
       request: async (message, options) =>
         request(message, this.#readOptions('request', options)).catch(explainTimeout),
-      on: (event, listener) =>
+      on: (event, listener, options) =>
         event === 'message'
-          ? on('message', listener)
+          ? on('message', listener, options)
           : refuseUnknown('channel.on: unknown event', event, ['message']),
     }
   }

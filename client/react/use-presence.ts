@@ -111,7 +111,7 @@ function personId({ userId, id }: Pick<Peer, 'userId' | 'id'>): string {
  * const people = usePeople(room)
  * const label = people.get('bob')?.presence.name ?? 'Bob is offline'
  */
-export function usePeople<Member extends Peer<object> = RoomPeer>(
+export function usePeople<Member extends RoomPeer<object> = RoomPeer>(
   scope: ScopeWith<Member> | undefined,
 ): ReadonlyMap<string, Member> {
   const peers = usePeers(scope)

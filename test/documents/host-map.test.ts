@@ -147,6 +147,23 @@ it('reports local and remote changes until the listener is removed', () => {
   expect(listener).toHaveBeenCalledTimes(2)
 })
 
+it('stops reporting when the signal is aborted, and starts afresh for a new listener', () => {
+  const { doc, map } = player(10)
+  const [stopped, later, leaving] = [vi.fn(), vi.fn(), new AbortController()]
+  const settings = fields(doc, 'settings')
+  map.on('change', stopped, { signal: leaving.signal })
+  settings.on('change', stopped, { signal: leaving.signal })
+
+  leaving.abort()
+  settings.set('title', 'Coins')
+  map.set('coin', 'ada')
+  map.on('change', later)
+  map.set('coin', 'bob')
+
+  expect(stopped).not.toHaveBeenCalled()
+  expect(later.mock.calls).toEqual([[[{ key: 'coin', value: 'bob', previous: 'ada' }]]])
+})
+
 it('tells a replaced host which value was overruled, and its successor only what is new', () => {
   const [earlier, later] = [player(10), player(20)]
   earlier.map.set('contested', 'ada')

@@ -11,7 +11,8 @@ import { ServedEdge } from '../support/served-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
 
-const FUNCTIONS = `import { createBackend } from 'waypost/server'
+const FUNCTIONS = `import { hostMap } from 'waypost/documents'
+import { createBackend } from 'waypost/server'
 export default {
   async fetch(request, env) {
     const userId = new URL(request.url).searchParams.get('user')
@@ -21,7 +22,8 @@ export default {
     await backend.send('alerts', 'The build failed', { to: { userId } })
     await backend.editDocument(userId, (doc) => doc.getArray('cards').push(['Fix it']))
     const cards = (await backend.readDocument(userId)).getArray('cards')
-    return Response.json({ cards, online: await backend.online(userId) })
+    const wins = hostMap(await backend.readDocument(userId), 'results').values()
+    return Response.json({ cards, wins, online: await backend.online(userId) })
   },
 }`
 
@@ -37,7 +39,7 @@ async function expectWorkingBot(origin: string): Promise<void> {
   const bob = newUser('bob')
   expect(await (await fetch(origin)).text()).toContain('Hello')
   const response = await fetch(`${origin}/api/bot?user=${bob}`)
-  expect(await response.text()).toBe(JSON.stringify({ cards: ['Fix it'], online: [] }))
+  expect(await response.text()).toBe(JSON.stringify({ cards: ['Fix it'], wins: [], online: [] }))
 
   const senders: unknown[] = []
   const waypost = await openUser(`${origin}/edge`, bob)

@@ -178,8 +178,13 @@ export interface ChannelEvents<Message, Reply, From> {
    * A message or request arrived. The listener's result is the reply to a request, so it must
    * return one if the channel's type has a reply. While a promise that the listener returned is
    * pending, backpressure slows the sender down.
+   *
+   * `Literal` only keeps TypeScript from widening the result of `async () => 'won'` to a string.
    */
-  message(message: Message, info: MessageInfo<From>): Reply | Promise<Reply>
+  message<const Literal extends Reply>(
+    message: Message,
+    info: MessageInfo<From>,
+  ): Reply | Literal | Promise<Reply>
   /** A peer opened a stream. */
   stream(stream: ByteStream, info: { readonly from: From }): void
   /** A peer offers a file. */

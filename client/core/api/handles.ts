@@ -23,10 +23,22 @@ export interface Closable extends AsyncDisposable {
   close(): Promise<void>
 }
 
+/** The options of every `on()`. */
+export interface ListenerOptions {
+  /**
+   * Removes the listener when it is aborted.
+   *
+   * @example
+   * waypost.on('status', show, { signal: room.signal })
+   */
+  readonly signal?: AbortSignal
+}
+
 /** Adds a listener for the named event. Returns a function that removes the listener. */
 export type On<Events> = <Name extends keyof Events>(
   event: Name,
   listener: Events[Name],
+  options?: ListenerOptions,
 ) => () => void
 
 /**
@@ -75,5 +87,9 @@ export interface Handle extends Closable {
   /**
    * Listens to changes of `state` and `error`, and returns a function that removes the listener.
    */
-  readonly on: (event: 'state', listener: HandleEvents['state']) => () => void
+  readonly on: (
+    event: 'state',
+    listener: HandleEvents['state'],
+    options?: ListenerOptions,
+  ) => () => void
 }

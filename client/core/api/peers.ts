@@ -7,7 +7,7 @@ import type {
   DeclaredUser,
   PartialPresence,
 } from '../../../protocol/core/base/declarations.ts'
-import type { Handle, HandleEvents } from './handles.ts'
+import type { Handle, HandleEvents, ListenerOptions } from './handles.ts'
 
 /**
  * A client's public id. It is the hash of the client's public key, so no other client can claim it.
@@ -129,7 +129,11 @@ export interface PresenceScope<Presence extends object = DeclaredPresence>
    */
   updatePresence(changes: Partial<Presence>): void
   /** Listens to changes of peers or presence, and returns a function that removes the listener. */
-  readonly on: (event: keyof PresenceEvents, listener: () => void) => () => void
+  readonly on: (
+    event: keyof PresenceEvents,
+    listener: () => void,
+    options?: ListenerOptions,
+  ) => () => void
 }
 
 /** The events about presence, which rooms and shared documents have in common. */

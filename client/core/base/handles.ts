@@ -131,9 +131,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * application's call must do more than close this handle.
    */
   expose<Api extends object>(api: Api, close = () => this.close()): Api & HandleWithEvents<Events> {
-    const on: On<Events> = (event, listener) => {
+    const on: On<Events> = (event, listener, options) => {
       queueMicrotask(this.onListener)
-      return this.listeners.add(event, listener)
+      return this.listeners.add(event, listener, options)
     }
     const exposed = Object.assign(api, this.#status, {
       signal: this.signal,

@@ -2,7 +2,8 @@
 // nor the client. Its error goes to `report`, which the client uses for all errors that come from
 // the application's callbacks.
 
-import { refuseUnknown } from './options.ts'
+import type { ListenerOptions } from '../api.ts'
+import { checkOptions, refuseUnknown } from './options.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: one map holds the listeners of all events
 type Listener = (...args: any[]) => unknown
@@ -13,16 +14,21 @@ export const FAILED = Symbol('failed')
 
 export class Listeners<Events extends object> {
   readonly #owner: string
-  readonly #listeners: ReadonlyMap<keyof Events, Set<Listener>>
+  /** Each listener is stored under the function that removes it, so it can be added twice. */
+  readonly #listeners: ReadonlyMap<keyof Events, Map<() => void, Listener>>
 
   /** `owner` is the object's name in error messages, such as 'room'. */
   constructor(owner: string, events: readonly (keyof Events & string)[]) {
     this.#owner = owner
-    this.#listeners = new Map(events.map((event) => [event, new Set()]))
+    this.#listeners = new Map(events.map((event) => [event, new Map()]))
   }
 
   /** Returns a function that removes the listener. */
-  add<Name extends keyof Events>(event: Name, listener: Events[Name]): () => void {
+  add<Name extends keyof Events>(
+    event: Name,
+    listener: Events[Name],
+    options?: ListenerOptions,
+  ): () => void {
     const listeners = this.#listeners.get(event)
     if (listeners === undefined) {
       const knownEvents = [...this.#listeners.keys()].map(String)
@@ -33,10 +39,20 @@ export class Listeners<Events extends object> {
       throw new TypeError(`${this.#owner}.on: the listener must be a function`)
     }
 
-    listeners.add(listener as Listener)
-    return () => {
-      listeners.delete(listener as Listener)
+    checkOptions(`${this.#owner}.on`, options, ['signal'])
+
+    const signal = options?.signal
+    const remove = () => {
+      signal?.removeEventListener('abort', remove)
+      listeners.delete(remove)
     }
+
+    if (!signal?.aborted) {
+      signal?.addEventListener('abort', remove)
+      listeners.set(remove, listener as Listener)
+    }
+
+    return remove
   }
 
   has(event: keyof Events): boolean {
@@ -54,8 +70,8 @@ export class Listeners<Events extends object> {
     event: Name,
     ...args: ArgumentsOf<Events[Name]>
   ): unknown[] {
-    // The set is copied, because a listener may add or remove others.
-    const listeners = [...(this.#listeners.get(event) ?? [])]
+    // The listeners are copied, because a listener may add or remove others.
+    const listeners = [...(this.#listeners.get(event)?.values() ?? [])]
 
     return listeners.map((listener) => {
       try {

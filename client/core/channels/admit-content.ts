@@ -2,13 +2,13 @@
 
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, Peer } from '../api.ts'
+import type { Fields, RoomPeer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 
 interface AdmittedSender {
   readonly member: Endpoint
   /** The object by which the application knows the member. */
-  readonly snapshot: Peer<object>
+  readonly snapshot: RoomPeer<object>
 }
 
 /**
@@ -39,14 +39,14 @@ export interface AdmittingRoom {
 export function admitContent(
   room: AdmittingRoom,
   from: Endpoint,
-  receive: (peer: Peer<Fields>) => void,
+  receive: (peer: RoomPeer<Fields>) => void,
   reject: (reason: Rejection) => void,
 ): void {
   const proceed = ({ member, snapshot }: AdmittedSender) => {
     if (lacks(member, DENIED.send)) {
       reject('not-allowed')
     } else if (room.members.current.includes(member)) {
-      receive(snapshot as Peer<Fields>)
+      receive(snapshot as RoomPeer<Fields>)
     } else {
       reject('not-in-room')
     }

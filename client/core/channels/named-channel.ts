@@ -68,8 +68,8 @@ export class NamedChannel<From extends Contact> {
     this.inbox = new ChannelInbox(this, port)
     this.api = {
       ...allowEmptyRequests(calls),
-      on: (event, listener) => {
-        const remove = this.listeners.add(event, listener)
+      on: (event, listener, options) => {
+        const remove = this.listeners.add(event, listener, options)
         port.onListen(event)
 
         // The code for streams is loaded on demand. We fetch it now, because the site may be
@@ -124,15 +124,6 @@ export class NamedChannel<From extends Contact> {
     }
 
     const { api } = this
-    const on: typeof api.on = (event, listener) => {
-      // Two scopes may add the same function, which the set of listeners would store only once.
-      // Each adds a copy made with `bind`, so that closing one scope leaves the other's listener.
-      // Anything but a function is passed on as it is, and `api.on` throws a TypeError for it.
-      const copy = typeof listener === 'function' ? (listener.bind(undefined) as never) : listener
-
-      // Like `api.on`, `addCleanup` returns a function that removes the listener at once.
-      return scope.addCleanup(api.on(event, copy))
-    }
 
     // `guard` adds a signal to the options, which aborts the call soon after the scope has closed.
     const scoped = allowEmptyRequests<typeof api>({
@@ -143,7 +134,8 @@ export class NamedChannel<From extends Contact> {
       open: (options) => scope.guard('open', options, api.open),
       sendFile: (file, options) =>
         scope.guard('sendFile', options, (withSignal) => api.sendFile(file, withSignal)),
-      on,
+      // Like `api.on`, `addCleanup` returns a function that removes the listener at once.
+      on: (event, listener, options) => scope.addCleanup(api.on(event, listener, options)),
     })
     this.#scopedApis.set(scope, scoped)
 

@@ -5,7 +5,7 @@
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Contact, Fields, Peer } from '../api.ts'
+import type { Contact, Fields, RoomPeer } from '../api.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
@@ -17,7 +17,7 @@ import { type IncomingStream, receiveStream } from './transfers.ts'
 import { passToChannel, type StreamChannels } from './waiting-streams.ts'
 
 interface RoomReceiver extends AdmittingRoom {
-  readonly channels: StreamChannels<Peer<Fields>>
+  readonly channels: StreamChannels<RoomPeer<Fields>>
 }
 
 /** The parts of a client to which a stream can go. */

@@ -42,13 +42,13 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
     get working() {
       return (edges.failover?.working ?? [edges.current]).map(accessTo)
     },
-    on: (event, listener) => {
-      if (event === 'outage' && edges.hasOutage) {
+    on: (event, listener, options) => {
+      if (event === 'outage' && edges.hasOutage && !options?.signal?.aborted) {
         const onOutage = listener as EdgeEvents['outage']
         onOutage()
       }
 
-      return edges.events.add(event, listener)
+      return edges.events.add(event, listener, options)
     },
     forgetRefusal: () => edges.forgetDenials(),
     recommend: (urls) => recommendEdges(edges, urls),

@@ -1,12 +1,12 @@
 // Gives a feature access to one of the rooms that the application has joined. The feature can list
 // its members, hide some of them from the application, and emit events on the room.
 //
-// A member is an `Endpoint`: one running client of a peer, such as a tab. A `Peer` is the object
-// that the application sees for it.
+// A member is an `Endpoint`: one running client of a peer, such as a tab. A `RoomPeer` is the
+// object that the application sees for it.
 
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
+import type { Fields, Room, RoomEvents, RoomPeer, Waypost } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Listeners } from '../base/listeners.ts'
 import { admitContent } from '../channels/admit-content.ts'
@@ -56,7 +56,7 @@ export interface RoomAccess {
 /** Emits an event on the room's `listeners`. `peer` is the member as the application sees it. */
 type EmitCallback = (
   listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>,
-  peer: Peer<Fields>,
+  peer: RoomPeer<Fields>,
 ) => void
 
 /** Access through the `Room` object that the application has passed to a feature. */
@@ -133,12 +133,16 @@ export function createRoomAccess(
  * Calls back once the application has seen the member's `join` event, or never if the member stays
  * hidden. The callback waits in the same queue as the member's messages, like an empty message.
  */
-function afterJoin(view: RoomView, member: Endpoint, callback: (peer: Peer<Fields>) => void): void {
+function afterJoin(
+  view: RoomView,
+  member: Endpoint,
+  callback: (peer: RoomPeer<Fields>) => void,
+): void {
   view.gate.admit({
     from: member,
     size: 0,
     waitsForJoinEvent: true,
-    proceed: ({ snapshot }) => callback(snapshot as Peer<Fields>),
+    proceed: ({ snapshot }) => callback(snapshot as RoomPeer<Fields>),
     reject: () => {},
   })
 }

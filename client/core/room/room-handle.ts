@@ -102,12 +102,12 @@ export function createRoomHandle(view: HandleView, client: HandleClient): Room<F
   // Without the feature `calls`, a listener for media would never be called. Wrap `on`, so that
   // adding one throws instead.
   const { on } = room
-  const checkedOn: typeof on = (event, listener) => {
+  const checkedOn: typeof on = (event, listener, options) => {
     if (event === 'media' || event === 'mediaBlocked') {
       client.requireFeature('calls', `the event '${event}'`)
     }
 
-    return on(event, listener)
+    return on(event, listener, options)
   }
 
   return Object.assign(room, { on: checkedOn })

@@ -80,7 +80,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
   #snapshot: Snapshot<Content> | undefined
 
-  readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
+  readonly on: On<MailHistoryEvents> = (event, listener, options) =>
+    this.#listeners.add(event, listener, options)
 
   constructor(host: FeatureHost, opened: OpenedDocument, { name, channel, schema }: MailChannel) {
     const { handle: document, engine } = opened

@@ -3,7 +3,14 @@
 
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import { connect, type Peer, type Room, type Via, type Waypost } from '../../../client/index.ts'
+import {
+  connect,
+  type Peer,
+  type Room,
+  type RoomPeer,
+  type Via,
+  type Waypost,
+} from '../../../client/index.ts'
 import { mail } from '../../../client/mail/index.ts'
 import { sanitize } from '../../untrusted-text.ts'
 import type { Visit } from '../visit.ts'
@@ -121,7 +128,7 @@ export class User {
   }
 
   /** The other user, while we can reach them through the room. */
-  get friend(): Peer<Presence> | undefined {
+  get friend(): RoomPeer<Presence> | undefined {
     return this.room.peers.findLast(({ id, via }) => id === this.#friendId && via !== undefined)
   }
 

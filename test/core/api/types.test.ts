@@ -3,7 +3,6 @@
 import { expect, expectTypeOf, it } from 'vitest'
 import type {
   MessageInfo,
-  Peer,
   Receipt,
   Room,
   RoomPeer,
@@ -70,7 +69,7 @@ async function useTypes(waypost: Waypost): Promise<void> {
     .parameter(1)
     .returns.extract<string>()
     .toBeNever()
-  expectTypeOf(await sum.request([1, 2], { to: room.peers[0] as Peer<Person> })).toBeNumber()
+  expectTypeOf(await sum.request([1, 2], { to: room.peers[0] as RoomPeer<Person> })).toBeNumber()
   expectTypeOf<Parameters<typeof sum.request>[1]>().not.toBeNullable()
   expectTypeOf(sum.request).parameter(0).toEqualTypeOf<[number, number]>()
 
@@ -113,7 +112,7 @@ async function useRecipients(waypost: Waypost, room: Room, oneOrMany: To | To[])
   const userReceipts = await mail.send('Hi', { to: users })
   expectTypeOf(userReceipts.map(({ to }) => to.userId)).toEqualTypeOf<string[]>()
   const peerReceipts = await chat.send('Hi', { to: room.peers })
-  expectTypeOf(peerReceipts.map(({ to }) => to)).toEqualTypeOf<Peer[]>()
+  expectTypeOf(peerReceipts.map(({ to }) => to)).toEqualTypeOf<RoomPeer[]>()
   expectTypeOf(await chat.send('Hi', { to: [room.self, 'bciq', { userId: 'bob' }] })).toBeArray()
 
   await mail.send('Hi', { to: users }).catch(({ failures = [] }: WaypostError) => {

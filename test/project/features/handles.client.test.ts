@@ -141,6 +141,7 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     const { waypost, name, first, second } = await openTwo()
     const listener = vi.fn()
     first.on('state', listener)
+    first.on('state', listener, { signal: AbortSignal.abort() })
     const closing = waypost.close()
     expect([first.state, second.state, first.error]).toEqual(['closed', 'closed', undefined])
     expect([await codeOf(use(first)), await codeOf(open(waypost, name))]).toEqual([

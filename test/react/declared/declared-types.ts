@@ -33,13 +33,14 @@ declare module 'waypost' {
 
   interface Channels {
     chat: string
+    grab: (coin: string) => 'won' | 'too-late'
     round: () => number
     sum: (numbers: number[]) => Promise<number>
     [name: `moves/${string}`]: { square: number }
   }
 }
 
-type DeclaredName = 'chat' | 'round' | 'sum' | `moves/${string}`
+type DeclaredName = 'chat' | 'grab' | 'round' | 'sum' | `moves/${string}`
 
 export async function presence(waypost: Waypost, connecting: Connecting): Promise<void> {
   const room = await connecting.join('lobby', { presence: { name: 'Ada' } })
@@ -57,6 +58,15 @@ export async function presence(waypost: Waypost, connecting: Connecting): Promis
 
 export async function requestWithoutMessage(room: Room): Promise<void> {
   expectTypeOf(await room.channel('round').request({ to: room.host })).toBeNumber()
+}
+
+export function useLiteralReplies(room: Room): void {
+  const grabs = room.channel('grab')
+  grabs.on('message', () => 'won')
+  grabs.on('message', async () => 'won', { signal: room.signal })
+  useListener(grabs, 'message', async () => 'won')
+
+  expectTypeOf<() => Promise<'lost'>>().not.toExtend<Parameters<typeof grabs.on<'message'>>[1]>()
 }
 
 export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {

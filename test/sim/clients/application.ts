@@ -3,9 +3,9 @@
 
 import type {
   ByteStream,
-  Peer,
   Priority,
   Room,
+  RoomPeer,
   Waypost,
   WaypostError,
 } from '../../../client/core/api.ts'
@@ -36,7 +36,7 @@ export interface Call {
 export interface MessagePlan {
   readonly kind: 'send' | 'request' | 'stream'
   /** Undefined for a message to the whole room. */
-  readonly to: Peer<Presence> | undefined
+  readonly to: RoomPeer<Presence> | undefined
   readonly channel: (typeof CHANNELS)[number]
   readonly priority: Priority
   readonly timeoutMs: number | undefined
@@ -64,13 +64,13 @@ export interface Observer {
   readonly messages: Message[]
   started(call: Call): void
   settled(call: Call): void
-  received(membership: Membership, number: number, from: Peer<Presence>): void
+  received(membership: Membership, number: number, from: RoomPeer<Presence>): void
   joined(membership: Membership): void
   missedUnknownSender(membership: Membership): void
   peerEvent(
     membership: Membership,
     event: 'join' | 'update' | 'leave' | 'missed',
-    peer: Peer<Presence>,
+    peer: RoomPeer<Presence>,
   ): void
   ended(membership: Membership): void
 }
@@ -363,7 +363,7 @@ export class Membership {
     }
   }
 
-  async #read(stream: ByteStream, from: Peer<Presence>): Promise<void> {
+  async #read(stream: ByteStream, from: RoomPeer<Presence>): Promise<void> {
     const { observer, page } = this.client
     const reader = stream.readable.getReader()
     const head: number[] = []

@@ -5,7 +5,7 @@
 // first of those that does not hold yet, and the schedule fails if that is still the case long
 // after the last fault.
 
-import type { Peer } from '../../../client/core/api.ts'
+import type { RoomPeer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { STRANGER_WAIT_MAX_MS } from '../../../protocol/core/room/membership/held-messages.ts'
 import { PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
@@ -49,7 +49,7 @@ export type Unmet = readonly [rule: string, what: string]
 /** What a client has learned about one other client during one room membership. */
 interface PeerHistory {
   /** The peer as reported by the last event, or undefined after it has left. */
-  peer: Peer<Presence> | undefined
+  peer: RoomPeer<Presence> | undefined
   joinedAtMs: number
   reconnectingSinceMs: number
   readonly leftAtMs: number[]
@@ -132,7 +132,7 @@ export class Contract implements Observer {
 
   // ---- messages ---------------------------------------------------------------------------------
 
-  received(membership: Membership, number: number, from: Peer<Presence>): void {
+  received(membership: Membership, number: number, from: RoomPeer<Presence>): void {
     const { client } = membership
     const message = this.messages[number] as Message
     const sender = message.from.client
@@ -399,7 +399,7 @@ export class Contract implements Observer {
   peerEvent(
     membership: Membership,
     event: 'join' | 'update' | 'leave' | 'missed',
-    peer: Peer<Presence>,
+    peer: RoomPeer<Presence>,
   ): void {
     const other = this.clients.get(peer.id) as Client
     const known = this.#historyOf(membership, other)
@@ -676,7 +676,7 @@ export class Contract implements Observer {
       return
     }
 
-    const describe = (peer: Peer<Presence>) =>
+    const describe = (peer: RoomPeer<Presence>) =>
       `${this.clients.get(peer.id)?.page.name} ${peer.state} ${peer.presence.version}`
     const told = [...(this.#views.get(membership)?.values() ?? [])].flatMap(
       ({ peer }) => peer ?? [],
