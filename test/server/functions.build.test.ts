@@ -22,7 +22,11 @@ export default {
     await backend.send('alerts', 'The build failed', { to: { userId } })
     await backend.editDocument(userId, (doc) => doc.getArray('cards').push(['Fix it']))
     const cards = (await backend.readDocument(userId)).getArray('cards')
+
+    const match = { name: 'match', now: Date.now, host: { isSelf: true, term: 1 } }
+    await backend.editDocument(userId, (doc) => hostMap(doc, 'results', match).set('final', 'ada'))
     const wins = hostMap(await backend.readDocument(userId), 'results').values()
+
     return Response.json({ cards, wins, online: await backend.online(userId) })
   },
 }`
@@ -39,7 +43,9 @@ async function expectWorkingBot(origin: string): Promise<void> {
   const bob = newUser('bob')
   expect(await (await fetch(origin)).text()).toContain('Hello')
   const response = await fetch(`${origin}/api/bot?user=${bob}`)
-  expect(await response.text()).toBe(JSON.stringify({ cards: ['Fix it'], wins: [], online: [] }))
+  expect(await response.text()).toBe(
+    JSON.stringify({ cards: ['Fix it'], wins: ['ada'], online: [] }),
+  )
 
   const senders: unknown[] = []
   const waypost = await openUser(`${origin}/edge`, bob)

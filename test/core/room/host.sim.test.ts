@@ -1,6 +1,6 @@
 // Tests what a room's host needs: sending to itself, and stepping down while it is disconnected.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { errorCode, SECOND, startTeam, type Tab } from '../../sim/clients/team.ts'
 
 /** Ada joins first, so she is the host. */
@@ -45,6 +45,33 @@ it('describes the host like any other peer, and marks only our own tab with isSe
 
   expect(bobs.host).toStrictEqual({ ...ada, term: adas.host.term })
   expect(bobs.everyone.map(({ isSelf }) => isSelf)).toEqual([true, false])
+})
+
+it('removes a listener when its signal is aborted, but not another use of the function', async () => {
+  const { team, ada, bob, adas, bobs } = await startGame()
+  const [stopped, shared, leaving] = [vi.fn(), vi.fn(), new AbortController()]
+  const { signal } = leaving
+
+  await ada.run((waypost) => {
+    waypost.on('close', stopped, { signal })
+    waypost.channel('invites').on('message', stopped, { signal })
+    adas.on('change', stopped, { signal })
+    adas.channel('moves').on('message', shared, { signal })
+    adas.channel('moves').on('message', shared)
+    waypost.channel('invites').on('message', shared)
+    leaving.abort()
+  })
+  await bob.run(async (waypost) => {
+    bobs.updatePresence({ name: 'Bob' })
+    await bobs.channel('moves').send('move')
+    await waypost.channel('invites').send('invite', { to: adas.self.id })
+  })
+  await team.advance(SECOND)
+  await ada.run((waypost) => waypost.close())
+
+  expect(stopped).not.toHaveBeenCalled()
+  expect(shared.mock.calls.map(([message]) => message)).toEqual(['move', 'invite'])
+  expect(() => adas.on('change', stopped, { once: true } as object)).toThrow("option 'once'")
 })
 
 it('fails a call to our own tab as it would fail at a peer', async () => {
