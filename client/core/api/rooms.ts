@@ -138,7 +138,10 @@ export type JoinArguments<Presence> =
       ? [options?: JoinOptions<Presence>]
       : [options: JoinOptions<Presence> & { readonly presence: InitialPresence<Presence> }]
 
-/** The host of a room. Pass it as `to` of a message or a request, even if you are the host. */
+/**
+ * The host of a room, with the `claims` that it had when it became the host. Pass it as `to` of a
+ * message or a request, even if you are the host.
+ */
 export interface RoomHost<Presence extends object = DeclaredPresence> extends Peer<Presence> {
   /** The host's current presence. Its changes cause no `host` event. */
   readonly presence: PartialPresence<Presence>
