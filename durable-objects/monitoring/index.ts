@@ -4,10 +4,10 @@
 import { METRICS_SERVICE } from '../../protocol/core/edge/metrics.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { MetricsService } from './metrics-service.ts'
-import { RoomReporter } from './room-reporter.ts'
+import { observeRoom } from './room-reporter.ts'
 
 export const monitoring: ObjectFeature = {
   name: 'network',
   services: { [METRICS_SERVICE]: MetricsService },
-  observeRoom: (room) => new RoomReporter(room),
+  observeRoom,
 }

@@ -9,6 +9,7 @@
 // client that caused it, which is its *payer*.
 
 import type { Access } from '../../protocol/core/access/access.ts'
+import { WAITING_ROOM_PREFIX } from '../../protocol/core/access/login.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { SourceId, SourceState } from '../../protocol/core/edge/metrics.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
@@ -31,7 +32,13 @@ import { NoteStore } from './note-store.ts'
  */
 const MEMBERS_PER_WEIGHT = 50
 
-export class RoomReporter implements RoomObserver {
+/** A user in a waiting room has been refused, and so counts neither as a peer nor as a room. */
+export function observeRoom(room: ObservedRoom): RoomObserver | undefined {
+  const isWaitingRoom = getRoomName(room).startsWith(WAITING_ROOM_PREFIX)
+  return isWaitingRoom ? undefined : new RoomReporter(room)
+}
+
+class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
   readonly #uploader: MetricsReporter
   readonly #monitor: RoomMonitor

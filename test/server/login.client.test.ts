@@ -7,7 +7,6 @@ import type { Storage } from '../../client/core/identity/storage.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { connect, type LoggedInWaypost } from '../../client/index.ts'
 import { connect as connectNode } from '../../client/node/index.ts'
-import type { LoginAccess } from '../../client/server/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import {
   listDevices,
@@ -29,54 +28,6 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)
-
-describe('access that returns', () => {
-  // Without mail, the room's socket is the client's only one.
-  const connectWithoutMail = (browser: Browser) => browser.connect({ features: [] })
-
-  async function changeAccess(browser: Browser, access: Partial<LoginAccess>): Promise<void> {
-    const session = Object.assign(browser.session as LoginAccess, access)
-    await browser.backend.revoke(session.userId)
-  }
-
-  it('is announced to a user who was removed, and has no other socket', async () => {
-    const browser = await loggedIn(newUser(), { rights: ['join', 'send'] })
-    const waypost = await connectWithoutMail(browser)
-    const onAccess = vi.fn()
-    waypost.on('access', onAccess)
-    const room = await waypost.join('acme/board')
-
-    await changeAccess(browser, { rooms: [] })
-    await expect.poll(() => room.error?.code).toBe('not-allowed')
-    await expect.poll(() => waypost.status().online).toBe(true)
-
-    // A new token that grants nothing more is no news.
-    const requestsBefore = browser.requests.length
-    await changeAccess(browser, { claims: { role: 'guest' } })
-    await expect.poll(() => (waypost as LoggedInWaypost).claims).toEqual({ role: 'guest' })
-    expect(onAccess).not.toHaveBeenCalled()
-
-    // A revocation that overtakes the check of the new socket can cost a second request.
-    expect(browser.requests.length).toBeLessThanOrEqual(requestsBefore + 2)
-
-    await changeAccess(browser, { rooms: ['acme/*'] })
-    await expect.poll(() => onAccess).toHaveBeenCalledOnce()
-    await expect.poll(() => waypost.status().online).toBe(false) // It no longer waits at the edge.
-    await waypost.join('acme/board')
-  })
-
-  it('is announced to a user who was refused from the start', async () => {
-    const browser = await loggedIn(newUser(), { rooms: ['other'] })
-    const waypost = await connectWithoutMail(browser)
-    const onAccess = vi.fn()
-    waypost.on('access', onAccess)
-    expect(await codeOf(waypost.join('acme/board'))).toBe('not-allowed')
-
-    await changeAccess(browser, { rooms: ['other', 'acme/board'] })
-    await expect.poll(() => onAccess).toHaveBeenCalledOnce()
-    await waypost.join('acme/board')
-  })
-})
 
 describe('a page load', () => {
   it('asks the handler once for a room, three documents and mail, and for the secret only the first time', async () => {

@@ -138,8 +138,8 @@ export interface ClientEvents {
   /** Emitted when the client's status changes, for example when it goes offline. */
   status(status: Status): void
   /**
-   * With `auth`, your login handler has granted a room, a document or a right that the user did not
-   * have before. Open again whatever was refused with `not-allowed`. React's hooks do that for you.
+   * With `auth`, your login handler has granted a room or a document that was refused, or a new
+   * right. Open again whatever has failed with `not-allowed`. React's hooks do that for you.
    *
    * @example
    * waypost.on('access', async () => {

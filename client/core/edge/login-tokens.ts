@@ -20,6 +20,9 @@ import { toPassSuffix } from './tokens.ts'
  */
 const TOKEN_REUSE_MS = 4 * MINUTE_MS
 
+/** How many refused names we remember. Access to any further ones returns without an event. */
+const REFUSED_NAMES_MAX = 1_000
+
 export class LoginTokens implements TokenProvider {
   readonly #grants: LoginGrants
   /**
@@ -27,7 +30,8 @@ export class LoginTokens implements TokenProvider {
    * the current token, so it gets a new one.
    */
   readonly #seenSockets = new WeakSet<object>()
-  #hasBeenRefused = false
+  /** The rooms and documents that the client has needed, and that no grant has covered since. */
+  readonly #refusedNames = new Set<string>()
   #onRefusal: (() => void) | undefined
 
   constructor(grants: LoginGrants) {
@@ -38,16 +42,23 @@ export class LoginTokens implements TokenProvider {
     return this.#grants.isSigningOut
   }
 
-  /**
-   * The listener is called whenever even a new grant lacks a room or a document that the client
-   * needs. If that has happened while the client was starting, it is called at once.
-   */
+  get hasRefusals(): boolean {
+    return this.#refusedNames.size > 0
+  }
+
+  /** The listener is called whenever even a new grant lacks a room or a document that we need. */
   setRefusalListener(listener: () => void): void {
     this.#onRefusal = listener
+  }
 
-    if (this.#hasBeenRefused) {
-      listener()
+  /** Returns true if the grant covers something that was refused before. */
+  dropRefusalsCoveredBy(grant: LoginGrant): boolean {
+    const coveredNames = [...this.#refusedNames].filter((name) => covers(grant, name))
+    for (const name of coveredNames) {
+      this.#refusedNames.delete(name)
     }
+
+    return coveredNames.length > 0
   }
 
   /** Resolves to the latest token, in the form in which it is sent to the edge. */
@@ -68,9 +79,8 @@ export class LoginTokens implements TokenProvider {
     const mayReuseToken = isFirstAttempt && this.#isRecentAndCovers(roomOrDocument)
     if (!mayReuseToken) {
       const grant = await this.#grants.renew()
-      if (!covers(grant, roomOrDocument)) {
-        this.#hasBeenRefused = true
-        this.#onRefusal?.()
+      if (roomOrDocument !== undefined && !covers(grant, roomOrDocument)) {
+        this.#recordRefusal(roomOrDocument)
       }
     }
 
@@ -87,6 +97,14 @@ export class LoginTokens implements TokenProvider {
 
   close(): void {
     this.#grants.close()
+  }
+
+  #recordRefusal(name: string): void {
+    if (this.#refusedNames.size < REFUSED_NAMES_MAX) {
+      this.#refusedNames.add(name)
+    }
+
+    this.#onRefusal?.()
   }
 
   #isRecentAndCovers(name: string | undefined): boolean {

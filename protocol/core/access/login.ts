@@ -56,7 +56,10 @@ export interface LoginRefusal {
   readonly hint: string
 }
 
-/** Begins the name of a room in which a refused client waits to learn that it has access again. */
+/**
+ * This prefix and a peer id name the room in which that peer, once it has been refused, waits to
+ * learn that it has access again.
+ */
 export const WAITING_ROOM_PREFIX = 'waypost/waiting/'
 
 /** The hint of every call that fails because the application's logins cannot be ended. */

@@ -422,7 +422,7 @@ it.each<readonly [Access, number, number]>([
 
 it.each([
   ['waypost/group/a', 'join', 'dht'],
-  ['waypost/waiting/a', 'join', 'dht'],
+  [`waypost/waiting/${peerIdText(PEER)}`, 'join', 'dht'],
   ['waypost/document:a/b', 'join', 'dht'],
   ['waypost/mesh', 'dht', 'join'],
   ['waypost/agreement', 'dht', 'join'],
@@ -440,3 +440,11 @@ it.each([
     ])
   },
 )
+
+// Topics refuse all reserved names.
+const ROUTES_OF_HIDDEN_ROOMS = POLICY.room.filter((at) => !at.includes('topics'))
+
+it.each(ROUTES_OF_HIDDEN_ROOMS)("%s refuses another peer's waiting room", async (at) => {
+  const { code } = await closedEdge(await requestBy(at, user({}), 'waypost/waiting/another'))
+  expect(code).toBe('not-allowed')
+})

@@ -95,6 +95,10 @@ export async function issueLease(
   { subject, token, right, room }: LeaseRequest,
 ): Promise<Lease | Denial> {
   const peer = peerIdText(subject)
+  if (room?.startsWith(WAITING_ROOM_PREFIX) && room !== WAITING_ROOM_PREFIX + peer) {
+    return new Denial('this is the waiting room of another peer')
+  }
+
   const need = requiredAccess(c.get('network'), right, room)
   const access = await decideAccess(c, peer, token, need)
   if (access instanceof Denial) {
@@ -218,8 +222,8 @@ function requiredAccess(network: string, right: Right | undefined, room?: string
     return { network, document, right: 'join' }
   }
 
-  // A group is a room in which the peers of a topic meet, and a waiting room has only one
-  // client. Neither has to be listed in the token.
+  // A group is a room in which the peers of a topic meet, and a waiting room admits only one
+  // peer. Neither has to be listed in the token.
   if (room?.startsWith(GROUP_PREFIX) || room?.startsWith(WAITING_ROOM_PREFIX)) {
     return { network, right: 'join' }
   }
