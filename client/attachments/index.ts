@@ -15,10 +15,18 @@ import {
   ATTACHMENT_BYTES_MAX,
   ATTACHMENT_TTL_MAX_MS,
   DOWNLOAD_BYTES_DEFAULT,
+  QUEUED_FILE_BYTES_MAX,
 } from '../../protocol/attachments/limits.ts'
 import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { checkDuration, checkOptions, getFeatureHost, type Waypost } from '../core/index.ts'
+import {
+  checkDuration,
+  checkOptions,
+  type FeatureHost,
+  getFeatureHost,
+  nowMs,
+  type Waypost,
+} from '../core/index.ts'
 import type {
   Attachment,
   AttachmentCallOptions,
@@ -32,7 +40,7 @@ import { ChunkReader } from './chunk-reader.ts'
 import { copyIntoDocument } from './copy.ts'
 import { belongsTo, type OwningDocument, sendChange, toAddress } from './owning-document.ts'
 import { chunkUpload, uploadedFraction } from './requests.ts'
-import { newAttachmentId, sealFile } from './sealing.ts'
+import { FileSealer, newAttachmentId } from './sealing.ts'
 
 export type {
   Attachment,
@@ -43,34 +51,88 @@ export type {
   AttachmentUploadOptions,
 } from './api.ts'
 export type { OwningDocument } from './owning-document.ts'
+export { FileSealer } from './sealing.ts'
 export { type QueueEntry, UploadQueue } from './upload-queue.ts'
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
 
-/** Implements `attachments.upload()`, or `document.attach()` if a `document` is given. */
 export async function upload(
   waypost: Waypost,
   file: Blob,
   options: AttachmentUploadOptions = {},
-  document?: OwningDocument,
 ): Promise<Attachment> {
-  const callName = document ? 'attach' : 'upload'
-  checkOptions(callName, options, document ? TRANSFER_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
-  checkDuration(`${callName}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
-  checkFile(callName, file)
+  checkOptions('upload', options, [...TRANSFER_OPTIONS, 'ttlMs'])
+  checkDuration('upload: ttlMs', options.ttlMs, ATTACHMENT_TTL_MAX_MS)
+  checkFile('upload', file)
 
   const host = getFeatureHost(waypost, 'attachments')
-  const address = toAddress(newAttachmentId(host.suite), document)
-  const { size } = file
+  return withinLimits(host, 'upload', options, (signal) =>
+    sealAndUpload(host, new FileSealer(host.suite, file), { ...options, signal }),
+  )
+}
 
-  return withinLimits(host, callName, options, (signal) => {
-    const target = { address, size, ttlMs: options.ttlMs, signal }
+/**
+ * Implements `document.attach(file)`. If the edge is out of reach, it passes the file to `enqueue`,
+ * which stores it on this device. Without that function, it rejects like `upload()`.
+ */
+export async function attachFile(
+  waypost: Waypost,
+  file: Blob,
+  options: AttachmentTransferOptions = {},
+  document: OwningDocument,
+  enqueue?: (sealer: FileSealer, signal: AbortSignal) => Promise<Attachment>,
+): Promise<Attachment> {
+  checkOptions('attach', options, TRANSFER_OPTIONS)
+  checkFile('attach', file)
 
-    return sealFile(host.suite, file, address, async (index, sealed) => {
-      await sendChange(host, chunkUpload(target, index, sealed), document)
-      options.onProgress?.(uploadedFraction(size, index))
-    })
+  const host = getFeatureHost(waypost, 'attachments')
+  const sealer = new FileSealer(host.suite, file, toAddress(newAttachmentId(host.suite), document))
+  const canQueue = enqueue !== undefined && file.size <= QUEUED_FILE_BYTES_MAX
+  const startedAtMs = nowMs()
+
+  try {
+    return await withinLimits(host, 'attach', options, (signal) =>
+      sealAndUpload(host, sealer, { ...options, canQueue, signal }, document),
+    )
+  } catch (error) {
+    // The caller's own timeout ends the whole call. The default one means that the upload stalled.
+    const { code } = error as WaypostError
+    const hasStalled = code === 'timeout' && options.timeoutMs === undefined
+    const isOutage = code === 'edge-unreachable' || hasStalled
+    if (!canQueue || !isOutage) {
+      throw error
+    }
+  }
+
+  const { timeoutMs } = options
+  const elapsedMs = Math.floor(nowMs() - startedAtMs)
+  const limits =
+    timeoutMs === undefined
+      ? options
+      : { ...options, timeoutMs: Math.max(1, timeoutMs - elapsedMs) }
+
+  return withinLimits(host, 'attach', limits, (signal) => enqueue(sealer, signal))
+}
+
+interface SealAndUploadOptions extends AttachmentUploadOptions {
+  readonly canQueue?: boolean
+  readonly signal: AbortSignal
+}
+
+/** Holds only one chunk of the file in memory at a time. */
+function sealAndUpload(
+  host: FeatureHost,
+  sealer: FileSealer,
+  { ttlMs, canQueue = false, signal, onProgress }: SealAndUploadOptions,
+  document?: OwningDocument,
+): Promise<Attachment> {
+  const { size } = sealer.file
+  const target = { address: sealer.address, size, ttlMs, canQueue, signal }
+
+  return sealer.seal(async (index, sealed) => {
+    await sendChange(host, chunkUpload(target, index, sealed), document)
+    onProgress?.(uploadedFraction(size, index))
   })
 }
 

@@ -66,8 +66,11 @@ export interface AttachmentRequest {
   readonly query?: Readonly<Record<string, string>>
   readonly body?: Uint8Array
   readonly accessKey?: Uint8Array
-  /** If true, the request fails instead of waiting when this device has no network. */
-  readonly failsOffline?: boolean
+  /**
+   * When the request fails instead of waiting: in any `outage`, or only if this device is
+   * `offline`. By default, it always waits.
+   */
+  readonly failsWhen?: 'outage' | 'offline' | undefined
   readonly signal: AbortSignal
 }
 
@@ -79,11 +82,13 @@ interface UploadTarget {
   readonly ttlMs?: number | undefined
   /** If the file is someone else's, the storage that its sender's other files take. */
   readonly senderBytes?: number | undefined
+  /** True if the caller queues the file on this device when the edge is out of reach. */
+  readonly canQueue?: boolean
 }
 
 /** Returns the request that uploads one chunk. The edge expects the last chunk of a file first. */
 export function chunkUpload(
-  { address, size, ttlMs, senderBytes, signal }: UploadTarget,
+  { address, size, ttlMs, senderBytes, canQueue, signal }: UploadTarget,
   index: number,
   sealed: Uint8Array,
 ): AttachmentRequest {
@@ -99,6 +104,7 @@ export function chunkUpload(
   // Only an upload's first request fails when we are offline. The later ones wait out an outage,
   // so that the progress is not lost.
   const isFirstRequest = index === chunkCount(size) - 1
+  const failsWhen = canQueue ? 'outage' : 'offline'
   const chunk = { index, length: sealed.length }
 
   return {
@@ -107,7 +113,7 @@ export function chunkUpload(
     chunk,
     query,
     body: sealed,
-    failsOffline: isFirstRequest,
+    failsWhen: isFirstRequest ? failsWhen : undefined,
     signal,
   }
 }
@@ -120,7 +126,7 @@ export function uploadedFraction(size: number, index: number): number {
 /** Returns a request that fails with `quota` if the upload would, and that stores nothing. */
 export function budgetCheck(target: UploadTarget): AttachmentRequest {
   const upload = chunkUpload(target, 0, NO_BYTES)
-  return { ...upload, query: { ...upload.query, dryRun: '1' }, failsOffline: false }
+  return { ...upload, query: { ...upload.query, dryRun: '1' }, failsWhen: undefined }
 }
 
 interface Answer {
@@ -145,11 +151,8 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
       return answer.body
     }
 
-    // We ask the browser only after an attempt, because a local edge needs no network.
-    if (answer === 'outage' && details.failsOffline && globalThis.navigator?.onLine === false) {
-      throw new WaypostError('edge-unreachable', 'this device is offline', {
-        hint: 'Try again when the device is online. Only `history.send()` queues its files.',
-      })
+    if (answer === 'outage') {
+      throwUnlessWaiting(details)
     }
 
     // We wait out an outage, but retry after an error only if it is temporary.
@@ -168,6 +171,19 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
     }
 
     await sleep(delayMs, details.signal)
+  }
+}
+
+function throwUnlessWaiting({ failsWhen }: AttachmentRequest): void {
+  if (failsWhen === 'outage') {
+    throw new WaypostError('edge-unreachable', 'the edge is out of reach')
+  }
+
+  // We ask the browser only after an attempt, because a local edge needs no network.
+  if (failsWhen === 'offline' && globalThis.navigator?.onLine === false) {
+    throw new WaypostError('edge-unreachable', 'this device is offline', {
+      hint: 'Try again when it is online. With a persistent identity, `attach()` and `history.send()` queue files of up to 64 MiB.',
+    })
   }
 }
 

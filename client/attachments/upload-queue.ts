@@ -3,24 +3,19 @@
 // this device can already download it.
 //
 // An *entry* is a group of files with a *note*, in which the queue's owner says what they are for.
-// All tabs of a device share the queue.
+// Each mail history and each document has a queue, which all tabs of a device share.
 
 import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import {
-  type FeatureHost,
-  getFeatureHost,
-  QUEUED_UPLOADS_FOLDER,
-  type Storage,
-  type Waypost,
-} from '../core/index.ts'
+import { type FeatureHost, getFeatureHost, type Storage, type Waypost } from '../core/index.ts'
 import type { Attachment } from './api.ts'
 import { withinLimits } from './call-limits.ts'
-import { chunkUpload, request } from './requests.ts'
-import { newAttachmentId, sealFile } from './sealing.ts'
+import { type OwningDocument, sendChange } from './owning-document.ts'
+import { chunkUpload } from './requests.ts'
+import type { FileSealer } from './sealing.ts'
 
 export interface QueueEntry<Note> {
   readonly id: string
@@ -47,29 +42,33 @@ export function readQueuedChunk(
 
 export class UploadQueue<Note> {
   readonly #host: FeatureHost
-  /** `signOut()` counts the entries in this folder as unsent work. */
   readonly #folder: string
+  readonly #document: OwningDocument | undefined
 
-  constructor(waypost: Waypost, name: string) {
+  /**
+   * `folder` must be inside one that `signOut()` searches for unsent work. Without a `document`,
+   * the files become attachments that expire as late as possible.
+   */
+  constructor(waypost: Waypost, folder: string, document?: OwningDocument) {
     this.#host = getFeatureHost(waypost, 'attachments')
-    this.#folder = `${QUEUED_UPLOADS_FOLDER}${name}/`
+    this.#folder = folder
+    this.#document = document
   }
 
   /** Stores the files and the note in one commit. `createNote` gets each file's reference. */
   async add(
-    files: readonly Blob[],
+    sealers: readonly FileSealer[],
     createNote: (references: ReadonlyMap<Blob, Attachment>) => Note | Promise<Note>,
   ): Promise<QueueEntry<Note>> {
     const { suite, storage } = this.#host
     const changes = new Map<string, Uint8Array>()
     const references = new Map<Blob, Attachment>()
 
-    for (const file of new Set(files)) {
-      const id = newAttachmentId(suite)
+    for (const sealer of sealers) {
       const addChunk = (index: number, sealed: Uint8Array) =>
-        changes.set(chunkKey(id, index), sealed)
+        changes.set(chunkKey(sealer.address.id, index), sealed)
 
-      references.set(file, await sealFile(suite, file, { id }, addChunk))
+      references.set(sealer.file, await sealer.seal(addChunk))
     }
 
     const attachments = [...references.values()]
@@ -88,8 +87,8 @@ export class UploadQueue<Note> {
   }
 
   /**
-   * Uploads the entry's files as attachments that expire as late as possible. It is safe to repeat,
-   * because the edge ignores a chunk that it already has.
+   * Uploads the entry's files. It is safe to repeat, because the edge ignores a chunk that it
+   * already has.
    */
   async upload(
     { attachments }: QueueEntry<Note>,
@@ -123,11 +122,13 @@ export class UploadQueue<Note> {
   }
 
   async #uploadFile(
-    { id, size }: Attachment,
+    attachment: Attachment,
     signal: AbortSignal,
     onChunk: () => void,
   ): Promise<void> {
-    const target = { address: { id }, size, ttlMs: ATTACHMENT_TTL_MAX_MS, signal }
+    const { id, size } = attachment
+    const ttlMs = this.#document === undefined ? ATTACHMENT_TTL_MAX_MS : undefined
+    const target = { address: attachment, size, ttlMs, signal }
 
     // The edge expects the last chunk of a file first.
     for (let index = chunkCount(size) - 1; index >= 0; index--) {
@@ -138,7 +139,7 @@ export class UploadQueue<Note> {
         })
       }
 
-      await request(this.#host, chunkUpload(target, index, sealed))
+      await sendChange(this.#host, chunkUpload(target, index, sealed), this.#document)
       onChunk()
     }
   }

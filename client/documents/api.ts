@@ -90,15 +90,15 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    */
   readonly role: Role | undefined
   /**
-   * The most durable place that all edits in `doc` have reached. `device` requires a persistent
-   * identity.
+   * The most durable place that all edits in `doc`, and all attached files, have reached. `device`
+   * requires a persistent identity.
    */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers
   /**
    * Loads and saves. It resolves once `doc` has everything that the edge had stored at the time of
-   * the call, and the edge has stored all edits made before it. Documents sync by themselves, so
-   * call it only where you must wait for that, and not for every keystroke.
+   * the call, and the edge has stored all earlier edits and attached files. Documents sync by
+   * themselves, so call it only where you must wait for that, and not for every keystroke.
    *
    * @throws {WaypostError} the document's `error`, such as `read-only` or `quota`, or `timeout`
    * without the edge. The document keeps trying afterwards.
@@ -112,14 +112,21 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * small reference, which you put into `doc` or into a message. Others get the file with
    * `attachments.download()`, and only when they ask for it.
    *
-   * You can also pass an existing attachment:
+   * When it resolves, the edge has the whole file or, if the edge was out of reach, this device has
+   * stored it. A stored file is uploaded later like an edit, even after a reload, and `sync()`
+   * waits for that. Until then `saved` is not `edge`, and only this device can download it: others
+   * get `not-found`. If the edge refuses it, it stays on the device and is tried again, and the
+   * document's `error` has the cause and the file's `attachmentId`.
+   *
+   * You can also pass an existing attachment, which needs the edge:
    * - One of this document's is brought back after `detach()`.
    * - Any other, of up to 64 MiB, is copied into this document. If the same user copies it again,
    *   the result is the same copy.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
    * `quota` if the budget of attachments cannot cover the file, `too-large` above 256 MiB, or
-   * `edge-unreachable` if this device is offline when the upload starts.
+   * `edge-unreachable` or `timeout` if the edge is out of reach and the file cannot wait on this
+   * device. That needs a persistent identity, and a file of at most 64 MiB.
    * @example
    * notes.doc.getArray('photos').push([await notes.attach(file)])
    */
@@ -127,7 +134,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
   /**
    * Deletes one of this document's attachments. For a week, any writer can bring it back with
    * `attach(attachment)`, and the edge then erases it. The edge cannot see references, so removing
-   * one from `doc` does not delete the file.
+   * one from `doc` does not delete the file. This call needs the edge. A file that is still waiting
+   * on this device is deleted for good.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document.
    * @example
@@ -179,9 +187,10 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    */
   restore(version: DocumentVersion, options?: CallOptions): Promise<void>
   /**
-   * Drops the edits on this device that the edge has not stored. A `Y.Doc` cannot forget an edit,
-   * so the document's handles close with the error `discarded`, in all tabs, and you open it again.
-   * It also works after the member has been removed, until you call `close()`.
+   * Drops the edits and the attached files on this device that the edge has not stored. A `Y.Doc`
+   * cannot forget an edit, so the document's handles close with the error `discarded`, in all tabs,
+   * and you open it again. It also works after the member has been removed, until you call
+   * `close()`.
    *
    * @example
    * if (notes.error?.code === 'read-only') await notes.discardUnsent()

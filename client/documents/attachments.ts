@@ -1,14 +1,25 @@
-// Connects a document to its attachments. This file is loaded by the first `attach()` or
-// `detach()`, or with a mail history.
+// Connects a document to its attachments. This file is loaded on demand, by queued-files.ts or
+// with a mail history.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { OwningDocument } from '../attachments/index.ts'
+import type { CallOptions } from '../core/index.ts'
+import type { Role } from './api.ts'
 import { problemError } from './problems.ts'
-import type { SyncedDocument } from './synced-document.ts'
 
-export { attachReference, remove, upload } from '../attachments/index.ts'
+export { attachFile, attachReference, remove, UploadQueue } from '../attachments/index.ts'
 
-export function toOwningDocument(document: SyncedDocument): OwningDocument {
+/** What attachments need from an open document. */
+export interface AttachingDocument {
+  readonly id: string
+  readonly room: string | undefined
+  readonly role: Role | undefined
+  readonly synced: boolean
+  readonly accessKey: Uint8Array
+  syncEdits(options: CallOptions): Promise<void>
+}
+
+export function toOwningDocument(document: AttachingDocument): OwningDocument {
   return {
     id: document.id,
     room: document.room,
@@ -26,7 +37,7 @@ export function toOwningDocument(document: SyncedDocument): OwningDocument {
 
         // The edge may not know a new document yet, or our key may just have been rotated. Syncing
         // fixes both, and otherwise rejects with the real cause, such as `removed`.
-        await document.sync({ signal })
+        await document.syncEdits({ signal })
         await send(document.accessKey)
       }
     },

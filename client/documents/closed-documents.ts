@@ -11,6 +11,7 @@ import { syncCatalogue } from './catalogue.ts'
 import type { CatalogueItem } from './catalogue-items.ts'
 import { listCheckDates, SYNC_TIMEOUT_MS, syncListedDocument } from './listed-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
+import { listDocumentsWithQueuedFiles } from './queued-files.ts'
 import { documentIdInKey, FOLDERS } from './storage-keys.ts'
 
 /** How long a round waits for that of another tab, which the browser may have frozen. */
@@ -126,14 +127,17 @@ async function takeRoundLock(storage: Storage): Promise<() => void> {
 }
 
 /**
- * Resolves to the ids of the documents with stored edits that this client is not sending. Even an
- * open document can have some, if another tab made them while this one was frozen.
+ * Resolves to the ids of the documents with stored edits or files that this client is not sending.
+ * Even an open document can have some, if another tab made them while this one was frozen.
  */
 async function findStrandedEdits(documents: OpenDocuments): Promise<Set<string>> {
   const pending = await documents.host.storage.list(FOLDERS.pending)
   const stranded = pending.filter(([key]) => !documents.isSending(key))
 
-  return new Set(stranded.map(([key]) => documentIdInKey(key)))
+  const idsWithFiles = await listDocumentsWithQueuedFiles(documents.host)
+  const idsWithStrandedFiles = idsWithFiles.filter((id) => !documents.isUploadingFiles(id))
+
+  return new Set([...stranded.map(([key]) => documentIdInKey(key)), ...idsWithStrandedFiles])
 }
 
 /** Collects what `planRound` needs to know about each document that it may choose. */

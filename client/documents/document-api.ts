@@ -9,7 +9,7 @@
 // that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import type { Doc } from 'yjs'
-import { type CallOptions, type Handle, loadCode, type OpenHandle, within } from '../core/index.ts'
+import { type CallOptions, type Handle, type OpenHandle, within } from '../core/index.ts'
 import type { DocumentEvents, DocumentMembers, Role, SharedDocument } from './api.ts'
 import { type DocumentPresence, PRESENCE_EVENTS } from './presence.ts'
 import type { SyncEngine } from './sync-engine.ts'
@@ -41,8 +41,6 @@ type RunCall = <Options extends CallOptions, Result>(
 ) => Promise<Result>
 
 const NO_PEERS = [] as const
-
-const loadAttachments = () => loadCode(() => import('./attachments.ts'))
 
 export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): DocumentApi {
   const { id, doc, url, presence } = source
@@ -86,7 +84,14 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
       runAbortable('restore', options, ({ document }, abortableOptions) =>
         document.restore(version, abortableOptions),
       ),
-    ...createAttachmentCalls(runAbortable),
+    attach: (file, options) =>
+      runAbortable('attach', options, ({ document }, abortableOptions) =>
+        document.files.attach(file, abortableOptions),
+      ),
+    detach: (attachment, options) =>
+      runAbortable('detach', options, ({ document }, abortableOptions) =>
+        document.files.detach(attachment, abortableOptions),
+      ),
     ...createCallsThatSurviveClosing(run, lifetime),
   }
 }
@@ -135,30 +140,6 @@ function createMemberCalls(source: DocumentSource, runAbortable: RunCall): Docum
       runAbortable('remove', options, ({ document }, abortableOptions) =>
         document.members.remove(who, abortableOptions),
       ),
-  }
-}
-
-function createAttachmentCalls(runAbortable: RunCall): Pick<DocumentApi, 'attach' | 'detach'> {
-  return {
-    attach: (file, options) =>
-      runAbortable('attach', options, async ({ document, registry }, abortableOptions) => {
-        const { upload, attachReference, toOwningDocument } = await loadAttachments()
-        const { waypost } = registry.host
-
-        return file instanceof Blob
-          ? upload(waypost, file, abortableOptions, toOwningDocument(document))
-          : attachReference(waypost, file, abortableOptions, toOwningDocument(document))
-      }),
-    detach: (attachment, options) =>
-      runAbortable('detach', options, async ({ document, registry }, abortableOptions) => {
-        const { remove, toOwningDocument } = await loadAttachments()
-        return remove(
-          registry.host.waypost,
-          attachment,
-          abortableOptions,
-          toOwningDocument(document),
-        )
-      }),
   }
 }
 

@@ -10,11 +10,14 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { Role } from './api.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
+import type { QueuedFiles } from './queued-files.ts'
 import type { Replica } from './replica.ts'
 import { findProblem, findSyncError, isShutOut } from './replica-problems.ts'
 
 /** The base class of `SyncedDocument` (synced-document.ts). */
-export class DocumentStatus {
+export abstract class DocumentStatus {
+  /** The attached files that wait on this device for their upload. */
+  abstract readonly files: QueuedFiles
   /** True if the Y.Doc was edited after the document had closed. Such edits are not saved. */
   protected wasEditedAfterClosing = false
   readonly #host: FeatureHost
@@ -58,12 +61,15 @@ export class DocumentStatus {
     return this.problem === 'removed' || this.problem === 'damaged' || isRefusedForGood
   }
 
-  /** The error for `problem`. It stays the same object for as long as the problem lasts. */
+  /**
+   * The error for `problem`, or else for a refused file. It stays the same object for as long as
+   * its cause lasts.
+   */
   get error(): WaypostError | undefined {
     const { problem } = this
     const { logSync, storedCopy } = this.#replica
     if (problem === undefined) {
-      return undefined
+      return this.files.error
     }
 
     // If the problem has made the edge refuse our connection, that error has the details.
@@ -97,7 +103,7 @@ export class DocumentStatus {
     this.#wasOpenedByApplication = true
   }
 
-  /** The safest place that everything in the Y.Doc has reached. */
+  /** The safest place that everything in the Y.Doc, and every attached file, has reached. */
   get saved(): 'memory' | 'device' | 'edge' {
     const { storedCopy, isDamaged, hasDiverged } = this.#replica
 
@@ -111,10 +117,15 @@ export class DocumentStatus {
 
     const hasEdgeStoredAllUpdates = storedCopy.pending.size === 0
     if (hasEdgeStoredAllUpdates) {
-      return 'edge'
+      return this.files.isEmpty ? 'edge' : 'device'
     }
 
     return this.#isOnDisk ? 'device' : 'memory'
+  }
+
+  /** True if the edge lacks nothing but files that it has refused. */
+  get hasOnlyRefusedFilesLeft(): boolean {
+    return this.#replica.storedCopy.pending.size === 0 && this.files.areAllRefused
   }
 
   /**

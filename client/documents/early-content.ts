@@ -17,6 +17,7 @@ import { type DocumentTarget, toPasswordScope } from './arguments.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { loadOrDeriveSeed } from './password-seeds.ts'
 import { readShortcut } from './shortcuts.ts'
+import { queueFolder } from './storage-keys.ts'
 import { StoredCopy, TAB_ID_BYTES } from './stored-copy.ts'
 import { applyUpdates } from './updates.ts'
 
@@ -29,6 +30,8 @@ export interface EarlyContent {
   readonly storedCopy: StoredCopy
   /** The signed entries that say who the members are. */
   readonly roster: readonly Uint8Array[]
+  /** True if attached files wait on this device for their upload. */
+  readonly hasQueuedFiles: boolean
 }
 
 /**
@@ -92,7 +95,7 @@ async function findContent(
 
 /** Resolves to undefined unless the device has content, and was a member at its last sync. */
 async function readContent(
-  { storage, suite }: EarlyStorage,
+  { storage, storageOf, suite }: EarlyStorage,
   id: string,
 ): Promise<EarlyContent | undefined> {
   const storedCopy = new StoredCopy({
@@ -104,7 +107,10 @@ async function readContent(
     freeStorage: async () => false, // Until the client runs, we delete nothing to make space.
   })
 
-  const { roster, updates } = await storedCopy.load()
+  const [{ roster, updates }, queuedFiles] = await Promise.all([
+    storedCopy.load(),
+    storageOf('attachments').list(queueFolder(id), { limit: 1 }),
+  ])
   const { role } = storedCopy
   if (role === undefined || updates.length === 0) {
     return undefined
@@ -119,7 +125,7 @@ async function readContent(
     return undefined
   }
 
-  return { id, role, doc, storedCopy, roster }
+  return { id, role, doc, storedCopy, roster, hasQueuedFiles: queuedFiles.length > 0 }
 }
 
 /**

@@ -39,6 +39,7 @@ export class EarlyDocument {
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
   readonly #storage: EarlyStorage
+  readonly #hasQueuedFiles: boolean
   /** Tells us when another tab discards the document's unsent edits. */
   readonly #discardChannel: BroadcastChannel | undefined
   #state: EarlyState = 'open'
@@ -51,13 +52,15 @@ export class EarlyDocument {
   #endReason: WaypostError | undefined
   #isDiscarded = false
 
-  constructor(storage: EarlyStorage, { id, role, doc, storedCopy, roster }: EarlyContent) {
+  constructor(storage: EarlyStorage, content: EarlyContent) {
+    const { id, role, doc, storedCopy, roster, hasQueuedFiles } = content
     this.id = id
     this.role = role
     this.doc = doc
     this.storedCopy = storedCopy
     this.roster = roster
     this.#storage = storage
+    this.#hasQueuedFiles = hasQueuedFiles
 
     doc.on('update', this.#storeEdit)
     storedCopy.setCommitListener(() => this.#updateStatus())
@@ -88,7 +91,7 @@ export class EarlyDocument {
 
     // An edit stays pending, even across visits, until the edge has confirmed it.
     if (this.storedCopy.pending.size === 0) {
-      return 'edge'
+      return this.#hasQueuedFiles ? 'device' : 'edge'
     }
 
     return this.storedCopy.isStored ? 'device' : 'memory'

@@ -7,6 +7,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueNotes } from './catalogue-notes.ts'
+import { deleteQueuedFiles } from './queued-files.ts'
 import { FOLDERS } from './storage-keys.ts'
 import type { StoredCopy } from './stored-copy.ts'
 import { eraseStoredCopy } from './stored-documents.ts'
@@ -68,7 +69,9 @@ export class Erasures {
     // Freezing stops the copy from storing anything more.
     this.#running = Promise.all([this.#running, storedCopy.freeze()])
       .then(async () => {
-        await eraseStoredCopy(this.#host.storage, toBase64url(access.id), folders)
+        const id = toBase64url(access.id)
+        await deleteQueuedFiles(this.#host, id)
+        await eraseStoredCopy(this.#host.storage, id, folders)
         this.#notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
       .catch(this.#host.report.failure('erasing a deleted document'))

@@ -21,6 +21,7 @@ import { claimEarlyDocument } from './early-documents.ts'
 import { initialUpdate } from './initial-content.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
+import { loadAttachments } from './queued-files.ts'
 import type { Replica } from './replica.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
@@ -69,6 +70,9 @@ export async function createSyncedDocument(
   if (host.self.isPersistent) {
     syncInBackground(documents)
     persistAfterFirstEdit(document.doc)
+
+    // `attach()` works offline, when it would be too late to download its code.
+    loadAttachments().catch(host.report.failure('loading the code for attachments'))
   }
 
   return document

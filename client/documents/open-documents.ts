@@ -21,12 +21,14 @@ import {
 } from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
+import type { Role } from './api.ts'
 import { CatalogueNotes } from './catalogue-notes.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { Erasures } from './erasures.ts'
 import { canOpenOffline, waitForAdmission } from './first-admission.ts'
 import { forwardPeerEvents } from './peer-events.ts'
 import { PeerLinks } from './peer-links.ts'
+import { deleteQueuedFiles } from './queued-files.ts'
 import { Replica } from './replica.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 import { createReplicaPorts } from './replica-ports.ts'
@@ -133,6 +135,10 @@ export class OpenDocuments {
       replica.storedCopy.saveRole(document.role)
       replica.logSync.connect()
 
+      if (this.host.self.isPersistent && !replica.storedCopy.isServerCopy) {
+        await this.#followQueuedFiles(document)
+      }
+
       if (!canOpenOffline(replica.membership)) {
         await waitForAdmission(document, access, limits)
       }
@@ -164,6 +170,25 @@ export class OpenDocuments {
     }
 
     entry.links?.joinRoomIfShared()
+  }
+
+  /** Resolves when `saved` counts the files that wait on this device, and keeps uploading them. */
+  async #followQueuedFiles(document: SyncedDocument): Promise<void> {
+    const { files } = document
+    let connectedRole: Role | undefined
+
+    // While we cannot upload, each change of status may stem from another tab's edit, which may
+    // come with a file. Once we can, only a reconnection or a new role is a reason to look again.
+    document.on('status', () => {
+      const roleBefore = connectedRole
+      connectedRole = document.synced ? document.role : undefined
+
+      if (connectedRole === undefined || connectedRole !== roleBefore) {
+        files.requestUpload()
+      }
+    })
+
+    await files.read()
   }
 
   /** Records on this device what the replica learns from the edge, and reports its status. */
@@ -245,6 +270,11 @@ export class OpenDocuments {
     return [...this.#entries.values()].some(({ replica }) => replica.storedCopy.pending.has(key))
   }
 
+  /** True if this document is open, and knows that it has files to upload. */
+  isUploadingFiles(id: string): boolean {
+    return [...this.#entries.keys()].some((open) => open.id === id && !open.files.isEmpty)
+  }
+
   // ---- closing ----------------------------------------------------------------------------------
 
   /** Sets the one listener that is called when a document leaves edits on the device to be sent. */
@@ -279,7 +309,7 @@ export class OpenDocuments {
 
   // ---- discarding -------------------------------------------------------------------------------
 
-  /** Drops a document's unsent edits, in all tabs. */
+  /** Drops a document's unsent edits and files, in all tabs. */
   async discardUnsent(document: SyncedDocument): Promise<void> {
     const entry = this.#entries.get(document)
     if (entry === undefined) {
@@ -290,6 +320,8 @@ export class OpenDocuments {
       await this.host.storage.commit(
         await listDeletions(this.host.storage, entry.id, [FOLDERS.pending]),
       )
+      await deleteQueuedFiles(this.host, entry.id)
+
       const discardChannel = this.#openDiscardChannel(entry.id)
       discardChannel?.postMessage('')
       discardChannel?.close()

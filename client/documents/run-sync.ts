@@ -43,7 +43,7 @@ export async function runSync<Result>(
   return inspect(document).finally(() => document?.close())
 }
 
-/** Rejects after the timeout, unless `waitsForDownload` renews it. */
+/** Rejects after the timeout, unless `waitsForDownload` or the upload of a file renews it. */
 async function waitUntilDone(
   document: SyncedDocument,
   { logSync }: Replica,
@@ -51,13 +51,16 @@ async function waitUntilDone(
 ): Promise<void> {
   for (;;) {
     const progressBefore = logSync.progress
+    const uploadedBefore = document.files.progress
 
     try {
       return await document.until('sync', () => isDone(document), { timeoutMs })
     } catch (error) {
       const isTimeout = error instanceof WaypostError && error.code === 'timeout'
       const isDownloading = !document.synced && logSync.progress > progressBefore
-      if (!(isTimeout && waitsForDownload && isDownloading)) {
+      const isUploadingFiles = document.files.progress > uploadedBefore
+      const isProgressing = (waitsForDownload && isDownloading) || isUploadingFiles
+      if (!isTimeout || !isProgressing) {
         throw error
       }
     }
@@ -66,7 +69,7 @@ async function waitUntilDone(
 
 function isDone(document: SyncedDocument): boolean {
   const hasDownloadedAll = document.synced
-  const hasUploadedAll = document.saved === 'edge'
+  const hasUploadedAll = document.saved === 'edge' || document.hasOnlyRefusedFilesLeft
   const cannotSync = document.syncError !== undefined
 
   return cannotSync || (hasDownloadedAll && hasUploadedAll)

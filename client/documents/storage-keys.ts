@@ -4,7 +4,7 @@
 // The *catalogue* is the private document that lists all of the user's other documents.
 // A *seed* is the secret that a password yields, and from which a document's keys are derived.
 
-import { MAIL_HISTORIES_FOLDER, UNSENT_EDITS_FOLDER } from '../core/index.ts'
+import { MAIL_HISTORIES_FOLDER, QUEUED_FILES_FOLDER, UNSENT_EDITS_FOLDER } from '../core/index.ts'
 
 /** Key prefixes that are followed by a document's id. */
 const BY_DOCUMENT_ID = {
@@ -71,6 +71,9 @@ export const SUCCESSOR_MARKS = {
 
 /** The notices of documents that others have shared with the user, who has not opened them yet. */
 export const SHARES_KEY = 'shares'
+
+/** The queue of a document's files that wait for their upload, in the storage of `attachments`. */
+export const queueFolder = (documentId: string) => `${QUEUED_FILES_FOLDER}${documentId}/`
 
 /** The value of a key that matters only because it exists. */
 export const MARK = Uint8Array.of(1)

@@ -23,6 +23,7 @@ import { DocumentStatus } from './document-status.ts'
 import { formatUrl } from './document-url.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
+import { QueuedFiles } from './queued-files.ts'
 import type { Replica } from './replica.ts'
 import { saveBeforeClosing } from './save-before-closing.ts'
 import type { BuildRosterEntry } from './sync-types.ts'
@@ -54,6 +55,7 @@ export class SyncedDocument extends DocumentStatus {
   readonly presence: DocumentPresence
   readonly url: string
   readonly members: MemberList
+  readonly files: QueuedFiles
   /**
    * Aborted once the document has closed. Syncing uses this instead of the client's signal, which
    * aborts earlier, so that the last edits can still be sent while the client is closing.
@@ -77,6 +79,7 @@ export class SyncedDocument extends DocumentStatus {
     this.#replica = replica
     this.#onClosed = onClosed
     this.members = new MemberList(host, replica.membership, this)
+    this.files = new QueuedFiles(host, this, this.#lifetime.signal, () => this.reportChanges())
     this.#reportedFingerprints = this.#fingerprints
   }
 
@@ -128,12 +131,14 @@ export class SyncedDocument extends DocumentStatus {
 
   get #fingerprints(): Fingerprints {
     const { logSync, membership } = this.#replica
-    const problems = `${this.problem} ${logSync.confirmedProblem}`
+    const problems = `${this.problem} ${logSync.confirmedProblem} ${this.hasStoppedSyncing}`
+    const refusal = this.files.error
+    const files = `${refusal?.attachmentId} ${refusal?.code} ${this.hasOnlyRefusedFilesLeft}`
     const rosterVersion = membership.roster.version
     const { userIdsFingerprint } = this.members.directory
 
     return {
-      status: `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasStoppedSyncing}`,
+      status: `${this.role} ${this.synced} ${this.saved} ${problems} ${files}`,
       members: `${rosterVersion} ${this.hasLostAccess} ${userIdsFingerprint}`,
       userLookup: `${rosterVersion} ${this.synced}`,
     }
@@ -169,9 +174,20 @@ export class SyncedDocument extends DocumentStatus {
     return within(what, limits, (signal) => work({ ...options, signal }))
   }
 
-  async sync(options: CallOptions = {}): Promise<void> {
+  sync(options?: CallOptions): Promise<void> {
+    return this.syncEdits(options, (signal) => this.files.flush(signal))
+  }
+
+  /** Does not wait for queued files. `afterwards` runs under the same timeout. */
+  async syncEdits(
+    options: CallOptions = {},
+    afterwards?: (signal: AbortSignal) => Promise<void>,
+  ): Promise<void> {
     checkOptions('sync', options, ['timeoutMs', 'signal'])
-    await this.whileSyncable(options, (signal) => this.#replica.logSync.sync(signal))
+    await this.whileSyncable(options, async (signal) => {
+      await this.#replica.logSync.sync(signal)
+      await afterwards?.(signal)
+    })
 
     if (this.evictionError !== undefined) {
       throw this.evictionError

@@ -15,7 +15,7 @@ export interface VersionedDocument {
   readonly role: Role | undefined
   /** True while the document is connected, and has read everything that the edge has. */
   readonly synced: boolean
-  sync(limits: CallOptions): Promise<void>
+  syncEdits(limits: CallOptions): Promise<void>
   /** Resolves once the condition holds. `what` names the call in errors. */
   until(what: string, condition: () => boolean, limits: CallOptions): Promise<void>
   /** Runs the work under the timeout and the signal of `options`. */
@@ -69,14 +69,14 @@ export async function restoreVersion(
 
   const replaceContent = async (limits: CallOptions) => {
     // The edit can delete only the content that this client has read.
-    await document.sync(limits)
+    await document.syncEdits(limits)
 
     if (document.role !== 'admin') {
       throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
     }
 
     applyUpdate(document.doc, buildRestoringEdit(document.doc, version.doc))
-    await document.sync(limits)
+    await document.syncEdits(limits)
   }
 
   await document.runCall('restore', replaceContent, options)

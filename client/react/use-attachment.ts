@@ -13,7 +13,10 @@ export interface AttachmentStatus {
   readonly progress: number
   /** True while the file has not arrived, and the client is not connected to the edge. */
   readonly isWaitingForEdge: boolean
-  /** Why the download has failed. An outage is not a failure, and only pauses the download. */
+  /**
+   * Why the download has failed. An outage is not a failure, and only pauses the download. After
+   * `not-found`, the hook keeps looking for a document's file, which may not be uploaded yet.
+   */
   readonly error: HookError | undefined
   /** Starts the download again. */
   retry(): void
@@ -31,6 +34,10 @@ interface DownloadReport {
   readonly id: string
   readonly state: DownloadState
 }
+
+/** The first and the longest pause before we look again for a document's missing file. */
+const MISSING_RETRY_BASE_MS = 1_000
+const MISSING_RETRY_MAX_MS = 300_000
 
 const STARTING: DownloadState = { kind: 'loading', progress: 0 }
 
@@ -115,18 +122,33 @@ function useDownload(
     const location = fingerprint(attachment, LOCATION_FIELDS)
     const onProgress = (progress: number) => show({ kind: 'loading', progress })
     const options = { signal, onProgress, cache: true, ...(maxBytes !== undefined && { maxBytes }) }
-    attachments.download(waypost, attachment, options).then(
-      (file) => {
-        if (!signal.aborted) {
-          url = URL.createObjectURL(file)
-          show({ kind: 'done', url })
-        }
-      },
-      (error) => show({ kind: 'failed', error, location }),
-    )
+    let timer: ReturnType<typeof setTimeout> | undefined
+
+    const start = (retryDelayMs: number) =>
+      attachments.download(waypost, attachment, options).then(
+        (file) => {
+          if (!signal.aborted) {
+            url = URL.createObjectURL(file)
+            show({ kind: 'done', url })
+          }
+        },
+        (error) => {
+          show({ kind: 'failed', error, location })
+
+          // A file that was attached offline reaches the edge later than its reference.
+          const mayArriveLater = error.code === 'not-found' && attachment.document !== undefined
+          if (mayArriveLater && !signal.aborted) {
+            const nextDelayMs = Math.min(2 * retryDelayMs, MISSING_RETRY_MAX_MS)
+            timer = setTimeout(() => start(nextDelayMs), retryDelayMs)
+          }
+        },
+      )
+
+    void start(MISSING_RETRY_BASE_MS)
 
     return () => {
       controller.abort()
+      clearTimeout(timer)
       setReport(undefined)
 
       if (url !== undefined) {

@@ -14,6 +14,11 @@ export const CHUNK_BYTES = 512 * KIB
 export const ATTACHMENT_BYTES_MAX = 256 * MIB
 /** A download that returns a whole file refuses a larger one, unless it is given `maxBytes`. */
 export const DOWNLOAD_BYTES_DEFAULT = 64 * MIB
+/**
+ * A larger file cannot wait on the device for its upload. A queued file is stored in one commit, so
+ * that a crash leaves no part of it behind, and is in memory until then.
+ */
+export const QUEUED_FILE_BYTES_MAX = 64 * MIB
 
 /** The edge deletes an upload that has not finished within this time. */
 export const UPLOAD_LIFETIME_MS = DAY_MS

@@ -3,7 +3,7 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
-import { remove, upload } from '../../client/attachments/index.ts'
+import { attachFile, remove } from '../../client/attachments/index.ts'
 import { type Attachment, attachments } from '../../client/attachments.ts'
 import {
   openDocument,
@@ -40,7 +40,7 @@ describe('on a closed edge', () => {
   /** Tries to upload and to delete as a modified client would, without its own checks. */
   async function attack(waypost: Waypost, { id, url }: SharedDocument, target: Attachment) {
     const { accessKey } = (await accessOf(waypost, url)).self
-    const document: Parameters<typeof upload>[3] = {
+    const document: Parameters<typeof attachFile>[3] = {
       id,
       room: undefined,
       asWriter: async (_, send) => {
@@ -49,7 +49,7 @@ describe('on a closed edge', () => {
     }
 
     return [
-      await codeOf(upload(waypost, photo, {}, document)),
+      await codeOf(attachFile(waypost, photo, {}, document)),
       await codeOf(remove(waypost, target, {}, document)),
     ]
   }

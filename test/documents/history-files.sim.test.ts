@@ -4,6 +4,7 @@ import { beforeEach, expect, it } from 'vitest'
 import { z } from 'zod'
 import { type Attachment, isAttachment } from '../../client/attachments.ts'
 import { DAY, errorCode, MINUTE, startTeam, type Team } from '../sim/clients/team.ts'
+import { createFile } from './simulated-file.ts'
 
 interface Content {
   readonly text: string
@@ -14,16 +15,6 @@ let team: Team
 beforeEach(async () => {
   team = await startTeam()
 })
-
-/** A real Blob would be read outside virtual time. */
-function createFile(size = 7): File {
-  const bytes = new Uint8Array(size).fill(42)
-  return Object.assign(new File([bytes], 'photo.png', { type: 'image/png' }), {
-    slice: (start: number, end: number) => ({
-      arrayBuffer: async () => bytes.slice(start, end).buffer,
-    }),
-  })
-}
 
 async function open(userId: string, device = 'laptop') {
   const tab = await team.device(userId, device).open()

@@ -89,6 +89,19 @@ describe('a component', () => {
     expect(await readUrl()).toBe('released')
   })
 
+  it("keeps looking for a document's attachment that the edge does not have yet", async () => {
+    const { render, shows } = await open()
+    const album = await openDocument(await openClient(edge.url), 'album')
+    const photo = await album.attach(new Blob(['a photo']))
+    await album.detach(photo)
+
+    await render('Photo', JSON.stringify(photo))
+    await shows('undefined 0 not-found')
+
+    await album.attach(photo)
+    await shows('blob: 1 undefined')
+  })
+
   it("shares cursors only while it is a member, and gets a copy without a reader's edits when promoted", async () => {
     const { page, render, shows } = await open()
     const board = await openDocument(await openClient(edge.url), 'board')

@@ -194,11 +194,15 @@ export function refuseLostUpload(c: EdgeContext): Response {
   return refuse(c, 404, 'not-found', `the edge no longer has the start of this upload; ${advice}`)
 }
 
-export async function readChunk(c: EdgeContext, attachment: AttachmentObject): Promise<Response> {
+/** `whyMissing` is the message of the refusal if the edge does not have the whole file. */
+export async function readChunk(
+  c: EdgeContext,
+  attachment: AttachmentObject,
+  whyMissing = 'the attachment has expired or was deleted; ask its sender to attach the file again',
+): Promise<Response> {
   const encryptedChunk = await attachment.read(Number(c.req.param('index')))
   if (encryptedChunk === undefined) {
-    const advice = 'ask its sender to attach the file again'
-    return refuse(c, 404, 'not-found', `the attachment has expired or was deleted; ${advice}`)
+    return refuse(c, 404, 'not-found', whyMissing)
   }
 
   return c.body(encryptedChunk as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })

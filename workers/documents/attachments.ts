@@ -118,7 +118,9 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
 
 async function downloadChunk(c: EdgeContext): Promise<Response> {
   if (await getRequestedLog(c).exists()) {
-    return readChunk(c, requestedAttachment(c))
+    const problem = 'the attachment has not been uploaded yet, or was detached'
+    const advice = 'try again when the device that attached it has been online'
+    return readChunk(c, requestedAttachment(c), `${problem}; ${advice}`)
   }
 
   const advice = 'its attachments are gone too, unless the deletion is undone'

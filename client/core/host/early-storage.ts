@@ -39,6 +39,8 @@ export interface EarlyStorage {
    * all of its data, as documents do, these are the same entries as in `FeatureHost.storage`.
    */
   readonly storage: Storage
+  /** Returns the same for another feature, which this one is built on. */
+  storageOf(feature: string): Storage
   /**
    * Resolves to true if `connect()` is expected to start with this identity. The feature may read
    * the storage before that, but must show nothing.
@@ -138,6 +140,7 @@ async function decryptStorage(
     network,
     suite: cryptography.suite,
     storage: storageOfFeature(identityStorage, feature, network),
+    storageOf: (other) => storageOfFeature(identityStorage, other, network),
     isAllowed: willStartAs(pending, identityId, identityStorage)
       .catch(ignoreStorageFailure)
       .then(Boolean),

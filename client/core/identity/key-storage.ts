@@ -14,6 +14,7 @@ const SHARED_FOLDERS = [
   'connections', // The connection ids that this device has used.
   'blocked', // The peers that the user has blocked.
   'documents',
+  'attachments', // The files of documents that still wait for their upload.
   'users/[^/]+/pins', // The keys of other users, in each network.
 ]
 const SHARED_PATH = new RegExp(`^(${SHARED_FOLDERS.join('|')})/`)

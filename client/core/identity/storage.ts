@@ -159,6 +159,8 @@ export const MAIL_HISTORIES_FOLDER = 'history/'
 export const OUTGOING_MAIL_FOLDER = 'plaintext/'
 /** In `attachments`: each message that waits for the upload of its files. */
 export const QUEUED_UPLOADS_FOLDER = 'queues/'
+/** In `attachments`, followed by a document's id: each attached file that waits for its upload. */
+export const QUEUED_FILES_FOLDER = 'attached/'
 
 /**
  * `signOut()` waits for unsent edits, except those that have this mark in their key. It is not a

@@ -11,6 +11,7 @@ import {
   BOOKKEEPING_MARK,
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
+  QUEUED_FILES_FOLDER,
   QUEUED_UPLOADS_FOLDER,
   type Storage,
   storageOfFeature,
@@ -84,7 +85,7 @@ async function describeUnsentWork(
     : await describeLeftoverMail(getStorage('mail'))
   const uploads = await describeQueuedUploads(getStorage('attachments'))
 
-  return [...edits, mail, uploads].filter((phrase) => phrase !== undefined)
+  return [...edits, mail, ...uploads].filter((phrase) => phrase !== undefined)
 }
 
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
@@ -116,9 +117,14 @@ async function describeLeftoverMail(mail: Storage): Promise<string | undefined> 
   return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
 }
 
-async function describeQueuedUploads(attachments: Storage): Promise<string | undefined> {
-  const { length } = await attachments.list(QUEUED_UPLOADS_FOLDER)
-  return length > 0 ? `${pluralize(length, 'message')} with files` : undefined
+async function describeQueuedUploads(attachments: Storage): Promise<string[]> {
+  const messages = await attachments.list(QUEUED_UPLOADS_FOLDER)
+  const files = await attachments.list(QUEUED_FILES_FOLDER)
+
+  return [
+    ...(messages.length > 0 ? [`${pluralize(messages.length, 'message')} with files`] : []),
+    ...(files.length > 0 ? [pluralize(files.length, 'attached file')] : []),
+  ]
 }
 
 function pluralize(count: number, noun: string): string {

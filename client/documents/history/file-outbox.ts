@@ -8,10 +8,16 @@
 
 import { DOWNLOAD_BYTES_DEFAULT } from '../../../protocol/attachments/limits.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type QueueEntry, UploadQueue } from '../../attachments/index.ts'
-import { type Channel, type FeatureHost, wallClockMs } from '../../core/index.ts'
+import { FileSealer, type QueueEntry, UploadQueue } from '../../attachments/index.ts'
+import {
+  type Channel,
+  type FeatureHost,
+  QUEUED_UPLOADS_FOLDER,
+  wallClockMs,
+} from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
-import { isInterruption, runOnEveryChange } from './background-task.ts'
+import { isInterruption } from '../retrying-task.ts'
+import { runOnEveryChange } from './background-task.ts'
 import { findFiles, isBlob, replaceFiles } from './content-files.ts'
 import { ignoreIfSentLater, mailToUser } from './mailing.ts'
 import { stampContent } from './stamps.ts'
@@ -43,6 +49,7 @@ const PROGRESS_STEPS = 20
 const messageKey = ({ id }: QueuedMessage, userId: string) => queuedKey(id, userId)
 
 export class FileOutbox {
+  readonly #host: FeatureHost
   readonly #document: SharedDocument
   readonly #store: HistoryStore
   readonly #channel: Channel
@@ -58,11 +65,12 @@ export class FileOutbox {
     channel: Channel,
     onProgress: () => void,
   ) {
+    this.#host = host
     this.#onProgress = onProgress
     this.#document = document
     this.#store = store
     this.#channel = channel
-    this.#queue = new UploadQueue(host.waypost, document.id)
+    this.#queue = new UploadQueue(host.waypost, `${QUEUED_UPLOADS_FOLDER}${document.id}/`)
 
     // `#sendAll` runs now, after each edit of the history, and after a failure.
     runOnEveryChange(host, document, 'sending files', () => this.#sendAll())
@@ -84,7 +92,8 @@ export class FileOutbox {
       })
     }
 
-    const message = await this.#queue.add(files, async (references) => {
+    const sealers = [...new Set(files)].map((file) => new FileSealer(this.#host.suite, file))
+    const message = await this.#queue.add(sealers, async (references) => {
       const withReferences = replaceFiles(content, isBlob, (file) => references.get(file))
       await check(withReferences)
 

@@ -110,6 +110,8 @@ export class WaypostError extends Error {
   declare readonly retryAfterMs: number | undefined
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   declare readonly messageId?: string
+  /** Set when a document cannot upload a file that waits on this device. It is that file's `id`. */
+  declare readonly attachmentId?: string
   /**
    * Set when a call with a list in `to` fails. It has the recipients that failed, as you named
    * them, each with its own error. The call has succeeded for all others. `to.userId` is undefined
