@@ -46,6 +46,7 @@ export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/p
 export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time } from './base/clock.ts'
 export { watchClock } from './base/clock-watch.ts'
 export { setLeaseAlarm } from './base/lease-alarm.ts'
+export { setProgressDeadline } from './base/within.ts'
 export { watchNetwork } from './base/page-events.ts'
 
 // Carrying the application's messages over another transport.

@@ -16,6 +16,7 @@ export interface AttachingDocument {
   readonly role: Role | undefined
   readonly synced: boolean
   readonly accessKey: Uint8Array
+  on(event: 'status', listener: () => void): void
   syncEdits(options: CallOptions): Promise<void>
 }
 

@@ -6,13 +6,14 @@
 
 import { type ClosedDocument, planRound } from '../../protocol/documents/background-round.ts'
 import type { RoundOutcome } from '../../protocol/documents/background-sync.ts'
-import { type Storage, wallClockMs } from '../core/index.ts'
+import { documentIdInKey, wallClockMs } from '../core/index.ts'
 import { syncCatalogue } from './catalogue.ts'
 import type { CatalogueItem } from './catalogue-items.ts'
 import { listCheckDates, SYNC_TIMEOUT_MS, syncListedDocument } from './listed-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { listDocumentsWithQueuedFiles } from './queued-files.ts'
-import { documentIdInKey, FOLDERS } from './storage-keys.ts'
+import { FOLDERS } from './storage-keys.ts'
+import { takeOrStealLock } from './tab-lock.ts'
 
 /** How long a round waits for that of another tab, which the browser may have frozen. */
 const LOCK_WAIT_MS = 60_000
@@ -30,7 +31,8 @@ export async function syncClosedDocuments(
   documents: OpenDocuments,
   options: RoundOptions,
 ): Promise<RoundOutcome> {
-  const unlock = await takeRoundLock(documents.host.storage)
+  // Stealing the lock is safe, because it only avoids duplicate work.
+  const unlock = await takeOrStealLock(documents.host.storage, 'sync', { waitMs: LOCK_WAIT_MS })
   return runRound(documents, options).finally(unlock)
 }
 
@@ -103,27 +105,6 @@ async function downloadAll(
   }
 
   return hasSucceeded
-}
-
-/**
- * Takes a lock that all tabs share, and resolves to the function that releases it. If another tab
- * holds it for too long, we steal it. That is safe, because the lock only avoids duplicate work.
- */
-async function takeRoundLock(storage: Storage): Promise<() => void> {
-  const waiting = new AbortController()
-  const timer = setTimeout(() => waiting.abort(), LOCK_WAIT_MS)
-
-  try {
-    return await storage.lock('sync', { signal: waiting.signal })
-  } catch (error) {
-    if (!waiting.signal.aborted) {
-      throw error
-    }
-
-    return await storage.lock('sync', { steal: true })
-  } finally {
-    clearTimeout(timer)
-  }
 }
 
 /**

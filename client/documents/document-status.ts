@@ -123,9 +123,11 @@ export abstract class DocumentStatus {
     return this.#isOnDisk ? 'device' : 'memory'
   }
 
-  /** True if the edge lacks nothing but files that it has refused. */
-  get hasOnlyRefusedFilesLeft(): boolean {
-    return this.#replica.storedCopy.pending.size === 0 && this.files.areAllRefused
+  /** True if the edge has everything, except for files that it has refused. */
+  get hasNothingToUpload(): boolean {
+    const hasOnlyRefusedFiles =
+      this.#replica.storedCopy.pending.size === 0 && this.files.areAllRefused
+    return this.saved === 'edge' || hasOnlyRefusedFiles
   }
 
   /**
@@ -141,7 +143,8 @@ export abstract class DocumentStatus {
       return false
     }
 
-    return hasUnsavableEdits || (hasUnsentEdits && !this.#isOnDisk)
+    const hasLostFiles = !this.files.isEmpty && this.evictionError !== undefined
+    return hasUnsavableEdits || hasLostFiles || (hasUnsentEdits && !this.#isOnDisk)
   }
 
   /** The error for edits that closing the document has lost, or would lose now. */

@@ -7,7 +7,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueNotes } from './catalogue-notes.ts'
-import { deleteQueuedFiles } from './queued-files.ts'
+import { deleteQueuedFiles, hasQueuedFiles } from './queued-files.ts'
 import { FOLDERS } from './storage-keys.ts'
 import type { StoredCopy } from './stored-copy.ts'
 import { eraseStoredCopy } from './stored-documents.ts'
@@ -15,6 +15,8 @@ import { eraseStoredCopy } from './stored-documents.ts'
 interface ErasureOptions {
   /** True if the application has asked for the deletion, or has given up its unsent edits. */
   readonly isRequested: boolean
+  /** True if attached files wait on this device for their upload. */
+  readonly hasFiles: boolean
 }
 
 export class Erasures {
@@ -40,7 +42,7 @@ export class Erasures {
     return mark !== undefined && !(await this.hasCopy(id))
   }
 
-  /** Resolves to true if this device has stored the document's roster, or unsent edits of it. */
+  /** Resolves to true if this device has stored the document's roster, or unsent edits or files. */
   async hasCopy(id: string): Promise<boolean> {
     const { storage } = this.#host
     const firstRosterEntry = await storage.get(`${FOLDERS.roster}${id}/0`)
@@ -49,19 +51,15 @@ export class Erasures {
     }
 
     const pending = await storage.list(`${FOLDERS.pending}${id}/`)
-    return pending.length > 0
+    return pending.length > 0 || hasQueuedFiles(this.#host, id)
   }
 
   /**
    * Starts erasing a document whose deletion has been verified. Returns false if the copy must stay
    * for now. If erasing fails, the background sync tries again.
    */
-  tryToStart(
-    access: DocumentAccess,
-    storedCopy: StoredCopy,
-    { isRequested }: ErasureOptions,
-  ): boolean {
-    const folders = chooseFolders(storedCopy, isRequested)
+  tryToStart(access: DocumentAccess, storedCopy: StoredCopy, options: ErasureOptions): boolean {
+    const folders = chooseFolders(storedCopy, options)
     if (folders === undefined) {
       return false
     }
@@ -70,7 +68,12 @@ export class Erasures {
     this.#running = Promise.all([this.#running, storedCopy.freeze()])
       .then(async () => {
         const id = toBase64url(access.id)
-        await deleteQueuedFiles(this.#host, id)
+
+        // Queued files are unsent work too, and share the fate of the pending edits.
+        if (folders.includes(FOLDERS.pending)) {
+          await deleteQueuedFiles(this.#host, id)
+        }
+
         await eraseStoredCopy(this.#host.storage, id, folders)
         this.#notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
@@ -81,15 +84,18 @@ export class Erasures {
 }
 
 /** Returns the parts of a copy to erase, or undefined to keep all of it. */
-function chooseFolders(storedCopy: StoredCopy, isRequested: boolean): string[] | undefined {
+function chooseFolders(
+  storedCopy: StoredCopy,
+  { isRequested, hasFiles }: ErasureOptions,
+): string[] | undefined {
   const hasLog = storedCopy.rows.length > 0
   if (hasLog || isRequested) {
     return [FOLDERS.log, FOLDERS.roster, FOLDERS.pending]
   }
 
   // Without a log, this is typically a new device that has opened the document by name, and did not
-  // know yet that it was deleted. Any pending edits are new work, which must not be lost.
-  if (storedCopy.pending.size > 0) {
+  // know yet that it was deleted. Any pending edits or files are new work, which must not be lost.
+  if (storedCopy.pending.size > 0 || hasFiles) {
     return undefined
   }
 

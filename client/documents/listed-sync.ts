@@ -8,7 +8,7 @@ import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
-import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
+import { documentIdInKey, type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueItem, DocumentOrigin } from './catalogue-items.ts'
 import { deriveMemberAccess, derivePasswordAccess } from './document-access.ts'
@@ -18,7 +18,7 @@ import type { Replica } from './replica.ts'
 import { NO_SCHEMA } from './replica-options.ts'
 import { findRoomAccess } from './room-document.ts'
 import { runSync } from './run-sync.ts'
-import { documentIdInKey, FOLDERS } from './storage-keys.ts'
+import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 export const SYNC_TIMEOUT_MS = 60_000
@@ -105,7 +105,8 @@ async function syncOnce(
 
 /** `runSync` calls this before it closes the replica, with no document if connecting failed. */
 async function judgeSync(replica: Replica, document: SyncedDocument | undefined) {
-  if (document?.synced && document.saved === 'edge') {
+  // A file that the edge has refused stays in its queue, so the next regular round tries it again.
+  if (document?.synced && document.hasNothingToUpload) {
     return 'synced' as const
   }
 

@@ -21,7 +21,6 @@ import {
 } from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
-import type { Role } from './api.ts'
 import { CatalogueNotes } from './catalogue-notes.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { Erasures } from './erasures.ts'
@@ -136,7 +135,7 @@ export class OpenDocuments {
       replica.logSync.connect()
 
       if (this.host.self.isPersistent && !replica.storedCopy.isServerCopy) {
-        await this.#followQueuedFiles(document)
+        await document.files.start()
       }
 
       if (!canOpenOffline(replica.membership)) {
@@ -170,25 +169,6 @@ export class OpenDocuments {
     }
 
     entry.links?.joinRoomIfShared()
-  }
-
-  /** Resolves when `saved` counts the files that wait on this device, and keeps uploading them. */
-  async #followQueuedFiles(document: SyncedDocument): Promise<void> {
-    const { files } = document
-    let connectedRole: Role | undefined
-
-    // While we cannot upload, each change of status may stem from another tab's edit, which may
-    // come with a file. Once we can, only a reconnection or a new role is a reason to look again.
-    document.on('status', () => {
-      const roleBefore = connectedRole
-      connectedRole = document.synced ? document.role : undefined
-
-      if (connectedRole === undefined || connectedRole !== roleBefore) {
-        files.requestUpload()
-      }
-    })
-
-    await files.read()
   }
 
   /** Records on this device what the replica learns from the edge, and reports its status. */
@@ -228,7 +208,8 @@ export class OpenDocuments {
       // A copy may be kept for the sake of its unsent edits, unless the application has deleted the
       // document itself or has discarded those edits. Discarding them freezes the copy.
       const isRequested = document.isDeleting || storedCopy.isFrozen
-      return this.erasures.tryToStart(access, storedCopy, { isRequested })
+      const hasFiles = !document.files.isEmpty
+      return this.erasures.tryToStart(access, storedCopy, { isRequested, hasFiles })
     }
 
     if (logSync.problem === 'removed') {

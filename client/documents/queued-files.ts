@@ -3,11 +3,10 @@
 //
 // A file leaves the queue only when the edge has it, or when the application gives it up. If the
 // edge refuses it, it stays, and the refusal becomes the document's `error`. All tabs work on the
-// same queue, with a lock for each file.
+// same queue, with a lock for each file, and tell each other whenever they have made progress.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
-import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type {
   Attachment,
   AttachmentCallOptions,
@@ -16,18 +15,26 @@ import type {
   QueueEntry,
 } from '../attachments/index.ts'
 import {
+  documentIdInKey,
   type FeatureHost,
   getFeatureHost,
   loadCode,
+  nowMs,
   QUEUED_FILES_FOLDER,
   type Storage,
 } from '../core/index.ts'
+import { openTabChannel } from '../core/internals.ts'
+import type { Role } from './api.ts'
 import type { AttachingDocument } from './attachments.ts'
-import { createRetryingTask, isInterruption } from './retrying-task.ts'
-import { documentIdInKey, queueFolder } from './storage-keys.ts'
+import { createRetryingTask, isInterruption, REFUSAL_PAUSE_MS } from './retrying-task.ts'
+import { queueFolder } from './storage-keys.ts'
+import { takeOrStealLock } from './tab-lock.ts'
 
-/** How long we leave refused files alone, unless the document reconnects or `sync()` is called. */
-const REFUSAL_PAUSE_MS = HOUR_MS
+/**
+ * A running tab releases a file's lock after 30 seconds without progress. One that is silent for
+ * this long has been frozen, so we take the file over.
+ */
+const LOCK_WAIT_MS = 45_000
 const ACTIVITY = 'uploading attached files'
 
 /** Each entry of a document's queue has one file, and needs no note. */
@@ -41,16 +48,24 @@ function queueStorage({ waypost }: FeatureHost): Storage {
   return getFeatureHost(waypost, 'attachments').storage
 }
 
+/** A quota may come with a time to try again, but that can be a day away, so it counts too. */
+function isRefusal(error: unknown): error is WaypostError {
+  return error instanceof WaypostError && (error.code === 'quota' || !isInterruption(error))
+}
+
+export async function hasQueuedFiles(host: FeatureHost, documentId: string): Promise<boolean> {
+  const stored = await queueStorage(host).list(queueFolder(documentId), { limit: 1 })
+  return stored.length > 0
+}
+
 /** Loads the code for attachments only if the document has queued files. */
 async function listQueuedFiles(host: FeatureHost, documentId: string): Promise<QueuedFile[]> {
-  const folder = queueFolder(documentId)
-  const stored = await queueStorage(host).list(folder, { limit: 1 })
-  if (stored.length === 0) {
+  if (!(await hasQueuedFiles(host, documentId))) {
     return []
   }
 
   const { UploadQueue } = await loadAttachments()
-  return new UploadQueue<null>(host.waypost, folder).list()
+  return new UploadQueue<null>(host.waypost, queueFolder(documentId)).list()
 }
 
 export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<string[]> {
@@ -66,8 +81,9 @@ export async function deleteQueuedFiles(host: FeatureHost, documentId: string): 
 }
 
 export class QueuedFiles {
-  /** Grows with every chunk that this tab uploads from the queue. */
+  /** Grows whenever any tab has changed the queue, or has uploaded a chunk from it. */
   progress = 0
+  #progressAtMs = Number.NEGATIVE_INFINITY
   readonly #host: FeatureHost
   readonly #document: AttachingDocument
   /** Aborted once the document has closed. */
@@ -82,7 +98,7 @@ export class QueuedFiles {
   #pauseTimer: ReturnType<typeof setTimeout> | undefined
 
   /** Reads the queue again, and uploads its files if the document is connected. */
-  readonly requestUpload: () => void
+  readonly #requestUpload: () => void
 
   constructor(
     host: FeatureHost,
@@ -94,9 +110,49 @@ export class QueuedFiles {
     this.#document = document
     this.#signal = signal
     this.#onChange = onChange
-    this.requestUpload = createRetryingTask(host, ACTIVITY, signal, () => this.#uploadAll())
+    this.#requestUpload = createRetryingTask(host, ACTIVITY, signal, () => this.#uploadAll())
 
     signal.addEventListener('abort', () => clearTimeout(this.#pauseTimer))
+  }
+
+  /** Resolves when `saved` counts the files that wait on this device, and keeps uploading them. */
+  start(): Promise<void> {
+    const document = this.#document
+    let connectedRole: Role | undefined
+
+    // A reconnection or a new role may be what the files have been waiting for.
+    document.on('status', () => {
+      const roleBefore = connectedRole
+      connectedRole = document.synced ? document.role : undefined
+
+      if (connectedRole !== undefined && connectedRole !== roleBefore) {
+        this.#requestUpload()
+      }
+    })
+
+    const channel = this.#openChannel()
+    channel?.addEventListener('message', () => {
+      this.progress += 1
+      this.#progressAtMs = nowMs()
+      this.#read().catch(this.#host.report.failure(ACTIVITY))
+    })
+    this.#signal.addEventListener('abort', () => channel?.close())
+
+    return this.#read()
+  }
+
+  // ---- other tabs -------------------------------------------------------------------------------
+
+  /** The listeners of all tabs hear this, including our own. */
+  #announceProgress(): void {
+    const channel = this.#openChannel()
+    channel?.postMessage('')
+    channel?.close()
+  }
+
+  #openChannel(): BroadcastChannel | undefined {
+    const { network, id } = this.#host.self
+    return openTabChannel(`waypost queued files ${network} ${id} ${this.#document.id}`)
   }
 
   // ---- state ------------------------------------------------------------------------------------
@@ -116,11 +172,17 @@ export class QueuedFiles {
   }
 
   /** Finds out which files are waiting. This needs no further code, so opening can wait for it. */
-  read(): Promise<void> {
+  #read(): Promise<void> {
     return this.#readings.run(async () => {
       const folder = queueFolder(this.#document.id)
       const stored = await queueStorage(this.#host).list(folder)
+      const knownIds = this.#entryIds
       this.#entryIds = stored.map(([key]) => key.slice(folder.length))
+
+      // Every tab tries to upload a new file, because the one that has added it may close.
+      if (this.#entryIds.some((id) => !knownIds.includes(id))) {
+        this.#requestUpload()
+      }
 
       for (const id of this.#refusals.keys()) {
         if (!this.#entryIds.includes(id)) {
@@ -165,11 +227,11 @@ export class QueuedFiles {
     const asWriter: typeof owner.asWriter = (signal, send) =>
       this.#withLock(entry, signal, async () => {
         await owner.asWriter(signal, send)
-        await (await this.#openQueue()).remove(entry)
+        await this.#remove(entry)
       })
 
     await remove(waypost, attachment, options, { ...owner, asWriter })
-    await this.read()
+    await this.#read()
   }
 
   /** Resolves when the edge has the files that are waiting now, and rejects if it refuses one. */
@@ -198,20 +260,31 @@ export class QueuedFiles {
     }
 
     this.#onChange()
-    this.requestUpload()
+    this.#announceProgress()
+    this.#requestUpload()
     return fileOf(entry)
+  }
+
+  async #remove(entry: QueuedFile): Promise<void> {
+    const queue = await this.#openQueue()
+    await queue.remove(entry)
+    this.#announceProgress()
   }
 
   /** The attachment comes from the application, and has not been validated yet. */
   async #findEntry(attachment: Attachment | undefined): Promise<QueuedFile | undefined> {
+    if (attachment?.document !== this.#document.id) {
+      return undefined
+    }
+
     const entries = await listQueuedFiles(this.#host, this.#document.id)
-    return entries.find((entry) => fileOf(entry).id === attachment?.id)
+    return entries.find((entry) => fileOf(entry).id === attachment.id)
   }
 
   // ---- uploading --------------------------------------------------------------------------------
 
   async #uploadAll(): Promise<void> {
-    await this.read()
+    await this.#read()
 
     if (this.#document.synced && !this.isEmpty) {
       await this.#uploadEach()
@@ -224,9 +297,9 @@ export class QueuedFiles {
 
     for (const entry of await queue.list()) {
       try {
-        await this.#withLock(entry, this.#signal, () => this.#upload(entry))
+        await this.#withLock(entry, this.#signal, (signal) => this.#upload(entry, signal))
       } catch (error) {
-        if (this.#signal.aborted || isInterruption(error) || !(error instanceof WaypostError)) {
+        if (this.#signal.aborted || !isRefusal(error)) {
           throw error
         }
 
@@ -234,23 +307,23 @@ export class QueuedFiles {
       }
     }
 
-    await this.read()
+    await this.#read()
   }
 
-  async #upload(entry: QueuedFile): Promise<void> {
+  async #upload(entry: QueuedFile, signal: AbortSignal): Promise<void> {
     // While we waited for the lock, the file may have been uploaded or detached.
-    await this.read()
+    await this.#read()
     if (!this.#entryIds.includes(entry.id)) {
       return
     }
 
     const queue = await this.#openQueue()
-    await queue.upload(entry, this.#signal, (fraction) => {
+    await queue.upload(entry, signal, (fraction) => {
       if (fraction > 0) {
-        this.progress += 1
+        this.#announceProgress()
       }
     })
-    await queue.remove(entry)
+    await this.#remove(entry)
   }
 
   #recordRefusal(entry: QueuedFile, cause: WaypostError): void {
@@ -265,12 +338,24 @@ export class QueuedFiles {
     }
 
     clearTimeout(this.#pauseTimer)
-    this.#pauseTimer = setTimeout(this.requestUpload, REFUSAL_PAUSE_MS)
+    this.#pauseTimer = setTimeout(this.#requestUpload, REFUSAL_PAUSE_MS)
   }
 
-  async #withLock({ id }: QueuedFile, signal: AbortSignal, work: () => Promise<void>) {
-    const unlock = await this.#host.storage.lock(`${ACTIVITY} ${id}`, { signal })
-    await work().finally(unlock)
+  /** The signal that `work` gets also aborts if another tab takes the file over. */
+  async #withLock(
+    { id }: QueuedFile,
+    signal: AbortSignal,
+    work: (signal: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    const lost = new AbortController()
+    const unlock = await takeOrStealLock(this.#host.storage, `${ACTIVITY} ${id}`, {
+      waitMs: LOCK_WAIT_MS,
+      progressAtMs: () => this.#progressAtMs,
+      signal,
+      onLost: () => lost.abort(),
+    })
+
+    await work(AbortSignal.any([signal, lost.signal])).finally(unlock)
   }
 
   async #openQueue() {

@@ -3,7 +3,11 @@
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { FeatureHost } from '../core/index.ts'
+
+/** How long we leave a file alone that the edge has refused, for example because of a quota. */
+export const REFUSAL_PAUSE_MS = HOUR_MS
 
 const RETRY_BASE_MS = 1_000
 const RETRY_MAX_MS = 60_000

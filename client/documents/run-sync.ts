@@ -69,8 +69,7 @@ async function waitUntilDone(
 
 function isDone(document: SyncedDocument): boolean {
   const hasDownloadedAll = document.synced
-  const hasUploadedAll = document.saved === 'edge' || document.hasOnlyRefusedFilesLeft
   const cannotSync = document.syncError !== undefined
 
-  return cannotSync || (hasDownloadedAll && hasUploadedAll)
+  return cannotSync || (hasDownloadedAll && document.hasNothingToUpload)
 }

@@ -77,9 +77,3 @@ export const queueFolder = (documentId: string) => `${QUEUED_FILES_FOLDER}${docu
 
 /** The value of a key that matters only because it exists. */
 export const MARK = Uint8Array.of(1)
-
-/** Returns the id of the document that a key in one of the `BY_DOCUMENT_ID` folders belongs to. */
-export function documentIdInKey(key: string): string {
-  const [_folder, id = ''] = key.split('/')
-  return id
-}

@@ -1,9 +1,9 @@
 // Deletes stored data of documents from this device: to discard unsent edits, to erase a deleted
 // document, or to free space. A *folder* is a prefix of storage keys (storage-keys.ts).
 
-import type { Storage } from '../core/index.ts'
+import { documentIdInKey, type Storage } from '../core/index.ts'
 import { listShortcutKeys } from './shortcuts.ts'
-import { documentIdInKey, FOLDERS, MARK } from './storage-keys.ts'
+import { FOLDERS, MARK } from './storage-keys.ts'
 
 /** Resolves to the changes that delete all of a document's data in these folders. */
 export async function listDeletions(

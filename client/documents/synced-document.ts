@@ -133,7 +133,7 @@ export class SyncedDocument extends DocumentStatus {
     const { logSync, membership } = this.#replica
     const problems = `${this.problem} ${logSync.confirmedProblem} ${this.hasStoppedSyncing}`
     const refusal = this.files.error
-    const files = `${refusal?.attachmentId} ${refusal?.code} ${this.hasOnlyRefusedFilesLeft}`
+    const files = `${refusal?.attachmentId} ${refusal?.code} ${this.hasNothingToUpload}`
     const rosterVersion = membership.roster.version
     const { userIdsFingerprint } = this.members.directory
 

@@ -3,7 +3,16 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { Attachment } from '../../client/attachments.ts'
 import { CHUNK_BYTES, QUEUED_FILE_BYTES_MAX } from '../../protocol/attachments/limits.ts'
-import { errorCode, HOUR, MINUTE, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
+import {
+  DAY,
+  errorCode,
+  HOUR,
+  MINUTE,
+  startTeam,
+  type Tab,
+  type Team,
+} from '../sim/clients/team.ts'
 import { createFile } from './simulated-file.ts'
 
 let team: Team
@@ -256,4 +265,184 @@ it('rejects offline if the file cannot wait on the device', async () => {
   const large = createFile(QUEUED_FILE_BYTES_MAX + 1)
   expect(await errorCode(ada.attach(large))).toBe('edge-unreachable')
   expect(await errorCode(guest.attach())).toBe('edge-unreachable')
+})
+
+/** Answers this tab's requests for attachments in place of the edge. Its sockets keep working. */
+function answerForEdge({ page }: Tab, answer = () => new FakeResponse('', { status: 503 })) {
+  page.intercept = async (request, forward) =>
+    request.url.includes('/attachments/') ? answer() : forward()
+}
+
+it('counts the file of another tab, and takes it over, while both are connected', async () => {
+  const { ada, bob } = await openShared()
+  const other = await open('ada')
+  await team.advance(MINUTE)
+  answerForEdge(ada.tab)
+  answerForEdge(other.tab)
+  const photo = await ada.attach()
+  await team.advance(MINUTE)
+
+  expect([other.board.state, other.board.saved]).toEqual(['connected', 'device'])
+  expect(await errorCode(other.tab.run(() => other.board.sync()))).not.toBe('none')
+
+  ada.tab.crash()
+  other.tab.page.intercept = undefined
+  await team.until(() => other.board.saved === 'edge')
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+it('stops reporting a refused file that another tab has detached', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const [ada, other] = [await open('ada'), await open('ada')]
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+  expect(other.board.error?.code).toBe('quota')
+
+  await ada.tab.run(() => ada.board.detach(photo))
+  await team.advance(MINUTE)
+
+  expect([other.board.saved, other.board.error]).toEqual(['edge', undefined])
+})
+
+it('takes a file over from a tab that was suspended during its upload', async () => {
+  const { ada, bob } = await openShared()
+  answerForEdge(ada.tab)
+  const photo = await ada.attach()
+  await team.advance(5_000)
+  ada.tab.page.suspend()
+
+  const other = await open('ada')
+  await team.until(() => other.board.saved === 'edge')
+  expect(await errorCode(bob.download(photo))).toBe('none')
+
+  ada.tab.page.intercept = undefined
+  ada.tab.page.resume()
+  await team.advance(MINUTE)
+  expect([ada.board.saved, ada.board.error]).toEqual(['edge', undefined])
+})
+
+it("reports that a file waits for the edge's daily quota", async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  const error = { code: 'quota', message: "today's budget is used up", retryAfterMs: HOUR }
+  answerForEdge(ada.tab, () => FakeResponse.json({ error }, { status: 429 }))
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(ada.board.error).toMatchObject({ code: 'quota', attachmentId: photo.id })
+
+  ada.tab.page.intercept = undefined
+  await team.until(() => ada.board.saved === 'edge', 2 * HOUR)
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+it('reopens a closed document only once an hour for a file that stays refused', async () => {
+  const { ada, bob } = await openShared()
+  bob.device.goOffline()
+  await bob.tab.run(() => bob.board.attach(createFile()))
+  await bob.tab.run(() => bob.board.close())
+  await ada.tab.run(() => ada.board.members.add({ userId: 'bob' }, 'read'))
+  await ada.tab.close()
+  bob.device.goOnline()
+  await team.advance(HOUR)
+
+  let openings = 0
+  bob.tab.page.intercept = (request, forward) => {
+    openings += Number(request.url.includes(bob.board.id))
+    return forward()
+  }
+  await team.advance(2 * HOUR)
+
+  expect(openings).toBe(2)
+  expect(await bob.countStoredChunks()).toBe(1)
+})
+
+it('keeps a file that a new device has attached to a deleted document', async () => {
+  const ada = await open('ada')
+  await ada.tab.run(() => ada.board.delete())
+  const tab = await team.device('ada', 'phone').open()
+  tab.device.goOffline()
+  const phone = await openIn(tab)
+  const photo = await tab.run(() => phone.board.attach(createFile()))
+  tab.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(phone.board.error?.code).toBe('deleted')
+  expect(await errorCode(phone.download(photo))).toBe('none')
+
+  await tab.run(() => phone.board.discardUnsent())
+  expect(await phone.countStoredChunks()).toBe(0)
+})
+
+it('reports the loss of a file when the browser evicts the storage', async () => {
+  const { ada } = await openShared()
+  answerForEdge(ada.tab)
+  await ada.attach()
+  await team.advance(MINUTE)
+  const reported: unknown[] = []
+  ada.tab.page.uncaught = (error) => void reported.push(error)
+
+  ada.device.evict()
+  await team.advance(MINUTE)
+
+  expect(ada.board.saved).toBe('memory')
+  expect(reported).toMatchObject([{ code: 'unsent-work' }])
+})
+
+it('rejects if the disk is full, and leaves nothing behind', async () => {
+  const { ada } = await openShared()
+  ada.device.goOffline()
+  ada.device.disk.isFull = true
+
+  expect(await errorCode(ada.attach(createFile(2 * CHUNK_BYTES)))).toBe('storage-failed')
+  expect([ada.board.saved, await ada.countStoredChunks()]).toEqual(['edge', 0])
+})
+
+it('queues a file on a page that has loaded offline, and uploads it under new keys', async () => {
+  const { ada, bob } = await openShared()
+  await open('eve', await ada.tab.run(() => ada.board.members.invite('write')))
+  await team.advance(MINUTE)
+  const { url } = bob.board
+  bob.device.crash()
+  bob.device.goOffline()
+  await ada.tab.run(() => ada.board.members.remove({ userId: 'eve' }))
+  await team.advance(MINUTE)
+  await ada.tab.close()
+  team.device('eve').crash()
+  await team.advance(2 * DAY)
+
+  const reloaded = await open('bob', url)
+  const photo = await reloaded.attach()
+  bob.device.goOnline()
+  await team.until(() => reloaded.board.saved === 'edge')
+
+  expect(await errorCode((await open('ada')).download(photo))).toBe('none')
+})
+
+it("does not mistake another document's reference for a queued file with the same id", async () => {
+  const { ada } = await openShared()
+  const notes = await openIn(ada.tab, 'notes')
+  ada.device.goOffline()
+  const forged = { ...(await ada.attach()), document: notes.board.id }
+
+  expect(await errorCode(ada.tab.run(() => ada.board.attach(forged)))).toBe('timeout')
+})
+
+it('lets only one tab upload a file over a slow connection', async () => {
+  const [ada, other] = [await open('ada'), await open('ada')]
+  ada.device.goOffline()
+  await ada.attach(createFile(6 * CHUNK_BYTES))
+  const uplinks = [ada.tab.page.uplink, other.tab.page.uplink]
+  for (const uplink of uplinks) {
+    uplink.bytesPerSecond = CHUNK_BYTES / 12
+  }
+
+  ada.device.goOnline()
+  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge')
+
+  const sentBytes = uplinks.reduce((sum, { totalBytes }) => sum + totalBytes, 0)
+  expect(sentBytes).toBeLessThan(7 * CHUNK_BYTES)
 })

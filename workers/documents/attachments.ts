@@ -140,7 +140,8 @@ async function restoreAttachment(c: EdgeContext): Promise<Response> {
     return c.body(null, 204)
   }
 
-  return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
+  const problem = 'the attachment has been erased, or has not been uploaded yet'
+  return refuse(c, 404, 'not-found', `${problem}; attach the file again`)
 }
 
 async function detachAttachment(c: EdgeContext): Promise<Response> {

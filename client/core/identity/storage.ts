@@ -162,6 +162,12 @@ export const QUEUED_UPLOADS_FOLDER = 'queues/'
 /** In `attachments`, followed by a document's id: each attached file that waits for its upload. */
 export const QUEUED_FILES_FOLDER = 'attached/'
 
+/** The key has the form `<folder>/<document id>`, which more segments may follow. */
+export function documentIdInKey(key: string): string {
+  const [_folder, id = ''] = key.split('/')
+  return id
+}
+
 /**
  * `signOut()` waits for unsent edits, except those that have this mark in their key. It is not a
  * base64url character, so an id cannot contain it by accident.

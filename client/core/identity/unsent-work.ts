@@ -3,12 +3,14 @@
 // It reads the features' folders directly, because this page may not have loaded those features.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { plural } from '../../../protocol/core/base/format.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
 import type { SignOutClient, SignOutHooks } from './open-identity.ts'
 import {
   BOOKKEEPING_MARK,
+  documentIdInKey,
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
   QUEUED_FILES_FOLDER,
@@ -101,20 +103,15 @@ async function describeUnsentEdits(documents: Storage): Promise<string[]> {
   const editedCount = documentIds.size - unsentHistories.length
 
   return [
-    ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
+    ...(editedCount > 0 ? [`edits to ${plural(editedCount, 'document')}`] : []),
     ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
   ]
-}
-
-/** The key has the form `<folder>/<document id>`, which more segments may follow. */
-function documentIdInKey(key: string): string | undefined {
-  return key.split('/')[1]
 }
 
 /** This page has no mail feature, but another page of the site may have left messages behind. */
 async function describeLeftoverMail(mail: Storage): Promise<string | undefined> {
   const { length } = await mail.list(OUTGOING_MAIL_FOLDER)
-  return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
+  return length > 0 ? plural(length, 'unconfirmed message') : undefined
 }
 
 async function describeQueuedUploads(attachments: Storage): Promise<string[]> {
@@ -122,11 +119,7 @@ async function describeQueuedUploads(attachments: Storage): Promise<string[]> {
   const files = await attachments.list(QUEUED_FILES_FOLDER)
 
   return [
-    ...(messages.length > 0 ? [`${pluralize(messages.length, 'message')} with files`] : []),
-    ...(files.length > 0 ? [pluralize(files.length, 'attached file')] : []),
+    ...(messages.length > 0 ? [`${plural(messages.length, 'message')} with files`] : []),
+    ...(files.length > 0 ? [plural(files.length, 'attached file')] : []),
   ]
-}
-
-function pluralize(count: number, noun: string): string {
-  return `${count} ${noun}${count > 1 ? 's' : ''}`
 }

@@ -8,18 +8,14 @@
 import type * as Y from 'yjs'
 import { uploadCost } from '../../../protocol/attachments/budget.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
-import { isInterruption } from '../retrying-task.ts'
+import { isInterruption, REFUSAL_PAUSE_MS } from '../retrying-task.ts'
 import { runOnEveryChange } from './background-task.ts'
 import { fileKey } from './content-files.ts'
 import { type MessageFile, type PlannedFile, planCopies } from './copy-limits.ts'
 import type { HistoryStore } from './store.ts'
-
-/** How long we leave a file alone that the edge has refused, for example because of a quota. */
-const REFUSAL_PAUSE_MS = HOUR_MS
 
 /**
  * `fileKey` identifies a file's content, and `document` and `id` say where the edge stores it. We

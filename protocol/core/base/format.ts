@@ -1,4 +1,4 @@
-// Formats numbers and durations for the dashboard, the doctor and the command line.
+// Formats numbers and durations for the dashboard, the doctor, the command line and errors.
 
 const number = new Intl.NumberFormat('en')
 
