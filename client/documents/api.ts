@@ -126,7 +126,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
    * `quota` if the budget of attachments cannot cover the file, `too-large` above 256 MiB, or
    * `edge-unreachable` or `timeout` if the edge is out of reach and the file cannot wait on this
-   * device. That needs a persistent identity, and a file of at most 64 MiB.
+   * device. That needs a persistent identity, and a file of at most 64 MiB. On a full disk, the
+   * code is `storage-failed`.
    * @example
    * notes.doc.getArray('photos').push([await notes.attach(file)])
    */

@@ -438,6 +438,7 @@ it('lets only one tab upload a file over a slow connection', async () => {
   const uplinks = [ada.tab.page.uplink, other.tab.page.uplink]
   for (const uplink of uplinks) {
     uplink.bytesPerSecond = CHUNK_BYTES / 12
+    uplink.totalBytes = 0
   }
 
   ada.device.goOnline()
