@@ -79,6 +79,7 @@ it('goes on with a background download after a timeout, but not after another er
   const errors = [new WaypostError('timeout', 'the time is up'), failure]
   const logSync = { progress: 0 }
   const document = {
+    files: { progress: 0 },
     close() {},
     async until() {
       logSync.progress++
