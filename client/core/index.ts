@@ -61,8 +61,10 @@ export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './hos
 // Storage.
 export {
   BOOKKEEPING_MARK,
+  documentIdInKey,
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
+  QUEUED_FILES_FOLDER,
   QUEUED_UPLOADS_FOLDER,
   UNSENT_EDITS_FOLDER,
   type Storage,

@@ -27,6 +27,7 @@ import { Erasures } from './erasures.ts'
 import { canOpenOffline, waitForAdmission } from './first-admission.ts'
 import { forwardPeerEvents } from './peer-events.ts'
 import { PeerLinks } from './peer-links.ts'
+import { deleteQueuedFiles } from './queued-files.ts'
 import { Replica } from './replica.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 import { createReplicaPorts } from './replica-ports.ts'
@@ -133,6 +134,10 @@ export class OpenDocuments {
       replica.storedCopy.saveRole(document.role)
       replica.logSync.connect()
 
+      if (this.host.self.isPersistent && !replica.storedCopy.isServerCopy) {
+        await document.files.start()
+      }
+
       if (!canOpenOffline(replica.membership)) {
         await waitForAdmission(document, access, limits)
       }
@@ -203,7 +208,8 @@ export class OpenDocuments {
       // A copy may be kept for the sake of its unsent edits, unless the application has deleted the
       // document itself or has discarded those edits. Discarding them freezes the copy.
       const isRequested = document.isDeleting || storedCopy.isFrozen
-      return this.erasures.tryToStart(access, storedCopy, { isRequested })
+      const hasFiles = !document.files.isEmpty
+      return this.erasures.tryToStart(access, storedCopy, { isRequested, hasFiles })
     }
 
     if (logSync.problem === 'removed') {
@@ -245,6 +251,11 @@ export class OpenDocuments {
     return [...this.#entries.values()].some(({ replica }) => replica.storedCopy.pending.has(key))
   }
 
+  /** True if this document is open, and knows that it has files to upload. */
+  isUploadingFiles(id: string): boolean {
+    return [...this.#entries.keys()].some((open) => open.id === id && !open.files.isEmpty)
+  }
+
   // ---- closing ----------------------------------------------------------------------------------
 
   /** Sets the one listener that is called when a document leaves edits on the device to be sent. */
@@ -279,7 +290,7 @@ export class OpenDocuments {
 
   // ---- discarding -------------------------------------------------------------------------------
 
-  /** Drops a document's unsent edits, in all tabs. */
+  /** Drops a document's unsent edits and files, in all tabs. */
   async discardUnsent(document: SyncedDocument): Promise<void> {
     const entry = this.#entries.get(document)
     if (entry === undefined) {
@@ -290,6 +301,8 @@ export class OpenDocuments {
       await this.host.storage.commit(
         await listDeletions(this.host.storage, entry.id, [FOLDERS.pending]),
       )
+      await deleteQueuedFiles(this.host, entry.id)
+
       const discardChannel = this.#openDiscardChannel(entry.id)
       discardChannel?.postMessage('')
       discardChannel?.close()

@@ -3,14 +3,17 @@
 // It reads the features' folders directly, because this page may not have loaded those features.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { plural } from '../../../protocol/core/base/format.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
 import type { SignOutClient, SignOutHooks } from './open-identity.ts'
 import {
   BOOKKEEPING_MARK,
+  documentIdInKey,
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
+  QUEUED_FILES_FOLDER,
   QUEUED_UPLOADS_FOLDER,
   type Storage,
   storageOfFeature,
@@ -84,7 +87,7 @@ async function describeUnsentWork(
     : await describeLeftoverMail(getStorage('mail'))
   const uploads = await describeQueuedUploads(getStorage('attachments'))
 
-  return [...edits, mail, uploads].filter((phrase) => phrase !== undefined)
+  return [...edits, mail, ...uploads].filter((phrase) => phrase !== undefined)
 }
 
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
@@ -100,27 +103,23 @@ async function describeUnsentEdits(documents: Storage): Promise<string[]> {
   const editedCount = documentIds.size - unsentHistories.length
 
   return [
-    ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
+    ...(editedCount > 0 ? [`edits to ${plural(editedCount, 'document')}`] : []),
     ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
   ]
-}
-
-/** The key has the form `<folder>/<document id>`, which more segments may follow. */
-function documentIdInKey(key: string): string | undefined {
-  return key.split('/')[1]
 }
 
 /** This page has no mail feature, but another page of the site may have left messages behind. */
 async function describeLeftoverMail(mail: Storage): Promise<string | undefined> {
   const { length } = await mail.list(OUTGOING_MAIL_FOLDER)
-  return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
+  return length > 0 ? plural(length, 'unconfirmed message') : undefined
 }
 
-async function describeQueuedUploads(attachments: Storage): Promise<string | undefined> {
-  const { length } = await attachments.list(QUEUED_UPLOADS_FOLDER)
-  return length > 0 ? `${pluralize(length, 'message')} with files` : undefined
-}
+async function describeQueuedUploads(attachments: Storage): Promise<string[]> {
+  const messages = await attachments.list(QUEUED_UPLOADS_FOLDER)
+  const files = await attachments.list(QUEUED_FILES_FOLDER)
 
-function pluralize(count: number, noun: string): string {
-  return `${count} ${noun}${count > 1 ? 's' : ''}`
+  return [
+    ...(messages.length > 0 ? [`${plural(messages.length, 'message')} with files`] : []),
+    ...(files.length > 0 ? [plural(files.length, 'attached file')] : []),
+  ]
 }

@@ -1,0 +1,366 @@
+// Implements a document's `attach()` and `detach()`, and uploads the files that were attached while
+// the edge was out of reach. Those wait in an upload queue on this device, as a mail history's do.
+//
+// A file leaves the queue only when the edge has it, or when the application gives it up. If the
+// edge refuses it, it stays, and the refusal becomes the document's `error`. All tabs work on the
+// same queue, with a lock for each file, and tell each other whenever they have made progress.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
+import type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentTransferOptions,
+  FileSealer,
+  QueueEntry,
+} from '../attachments/index.ts'
+import {
+  documentIdInKey,
+  type FeatureHost,
+  getFeatureHost,
+  loadCode,
+  nowMs,
+  QUEUED_FILES_FOLDER,
+  type Storage,
+} from '../core/index.ts'
+import { openTabChannel } from '../core/internals.ts'
+import type { Role } from './api.ts'
+import type { AttachingDocument } from './attachments.ts'
+import { createRetryingTask, isInterruption, REFUSAL_PAUSE_MS } from './retrying-task.ts'
+import { queueFolder } from './storage-keys.ts'
+import { takeOrStealLock } from './tab-lock.ts'
+
+/**
+ * A running tab releases a file's lock after 30 seconds without progress. One that is silent for
+ * this long has been frozen, so we take the file over.
+ */
+const LOCK_WAIT_MS = 45_000
+const ACTIVITY = 'uploading attached files'
+
+/** Each entry of a document's queue has one file, and needs no note. */
+type QueuedFile = QueueEntry<null>
+
+export const loadAttachments = () => loadCode(() => import('./attachments.ts'))
+
+const fileOf = ({ attachments }: QueuedFile) => attachments[0] as Attachment
+
+function queueStorage({ waypost }: FeatureHost): Storage {
+  return getFeatureHost(waypost, 'attachments').storage
+}
+
+/** A quota may come with a time to try again, but that can be a day away, so it counts too. */
+function isRefusal(error: unknown): error is WaypostError {
+  return error instanceof WaypostError && (error.code === 'quota' || !isInterruption(error))
+}
+
+export async function hasQueuedFiles(host: FeatureHost, documentId: string): Promise<boolean> {
+  const stored = await queueStorage(host).list(queueFolder(documentId), { limit: 1 })
+  return stored.length > 0
+}
+
+/** Loads the code for attachments only if the document has queued files. */
+async function listQueuedFiles(host: FeatureHost, documentId: string): Promise<QueuedFile[]> {
+  if (!(await hasQueuedFiles(host, documentId))) {
+    return []
+  }
+
+  const { UploadQueue } = await loadAttachments()
+  return new UploadQueue<null>(host.waypost, queueFolder(documentId)).list()
+}
+
+export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<string[]> {
+  const stored = await queueStorage(host).list(QUEUED_FILES_FOLDER)
+  return stored.map(([key]) => documentIdInKey(key))
+}
+
+export async function deleteQueuedFiles(host: FeatureHost, documentId: string): Promise<void> {
+  for (const entry of await listQueuedFiles(host, documentId)) {
+    const { UploadQueue } = await loadAttachments()
+    await new UploadQueue<null>(host.waypost, queueFolder(documentId)).remove(entry)
+  }
+}
+
+export class QueuedFiles {
+  /** Grows whenever any tab has changed the queue, or has uploaded a chunk from it. */
+  progress = 0
+  #progressAtMs = Number.NEGATIVE_INFINITY
+  readonly #host: FeatureHost
+  readonly #document: AttachingDocument
+  /** Aborted once the document has closed. */
+  readonly #signal: AbortSignal
+  readonly #onChange: () => void
+  /** Keeps an older reading of the queue from replacing a newer one. */
+  readonly #readings = new SerialQueue()
+  /** The ids of the queue's entries when we last read it. */
+  #entryIds: readonly string[] = []
+  /** Why the last upload of a file has failed, by the id of its entry. */
+  readonly #refusals = new Map<string, WaypostError>()
+  #pauseTimer: ReturnType<typeof setTimeout> | undefined
+
+  /** Reads the queue again, and uploads its files if the document is connected. */
+  readonly #requestUpload: () => void
+
+  constructor(
+    host: FeatureHost,
+    document: AttachingDocument,
+    signal: AbortSignal,
+    onChange: () => void,
+  ) {
+    this.#host = host
+    this.#document = document
+    this.#signal = signal
+    this.#onChange = onChange
+    this.#requestUpload = createRetryingTask(host, ACTIVITY, signal, () => this.#uploadAll())
+
+    signal.addEventListener('abort', () => clearTimeout(this.#pauseTimer))
+  }
+
+  /** Resolves when `saved` counts the files that wait on this device, and keeps uploading them. */
+  start(): Promise<void> {
+    const document = this.#document
+    let connectedRole: Role | undefined
+
+    // A reconnection or a new role may be what the files have been waiting for.
+    document.on('status', () => {
+      const roleBefore = connectedRole
+      connectedRole = document.synced ? document.role : undefined
+
+      if (connectedRole !== undefined && connectedRole !== roleBefore) {
+        this.#requestUpload()
+      }
+    })
+
+    const channel = this.#openChannel()
+    channel?.addEventListener('message', () => {
+      this.progress += 1
+      this.#progressAtMs = nowMs()
+      this.#read().catch(this.#host.report.failure(ACTIVITY))
+    })
+    this.#signal.addEventListener('abort', () => channel?.close())
+
+    return this.#read()
+  }
+
+  // ---- other tabs -------------------------------------------------------------------------------
+
+  /** The listeners of all tabs hear this, including our own. */
+  #announceProgress(): void {
+    const channel = this.#openChannel()
+    channel?.postMessage('')
+    channel?.close()
+  }
+
+  #openChannel(): BroadcastChannel | undefined {
+    const { network, id } = this.#host.self
+    return openTabChannel(`waypost queued files ${network} ${id} ${this.#document.id}`)
+  }
+
+  // ---- state ------------------------------------------------------------------------------------
+
+  get isEmpty(): boolean {
+    return this.#entryIds.length === 0
+  }
+
+  /** True if there are files, and none of them is worth waiting for. */
+  get areAllRefused(): boolean {
+    return !this.isEmpty && this.#entryIds.every((id) => this.#refusals.has(id))
+  }
+
+  get error(): WaypostError | undefined {
+    const [firstRefusal] = this.#refusals.values()
+    return firstRefusal
+  }
+
+  /** Finds out which files are waiting. This needs no further code, so opening can wait for it. */
+  #read(): Promise<void> {
+    return this.#readings.run(async () => {
+      const folder = queueFolder(this.#document.id)
+      const stored = await queueStorage(this.#host).list(folder)
+      const knownIds = this.#entryIds
+      this.#entryIds = stored.map(([key]) => key.slice(folder.length))
+
+      // Every tab tries to upload a new file, because the one that has added it may close.
+      if (this.#entryIds.some((id) => !knownIds.includes(id))) {
+        this.#requestUpload()
+      }
+
+      for (const id of this.#refusals.keys()) {
+        if (!this.#entryIds.includes(id)) {
+          this.#refusals.delete(id)
+        }
+      }
+
+      this.#onChange()
+    })
+  }
+
+  // ---- the application's calls ------------------------------------------------------------------
+
+  async attach(file: Blob | Attachment, options?: AttachmentTransferOptions): Promise<Attachment> {
+    const { attachFile, attachReference, toOwningDocument } = await loadAttachments()
+    const { waypost, self } = this.#host
+    const owner = toOwningDocument(this.#document)
+
+    if (!(file instanceof Blob)) {
+      const isQueued = (await this.#findEntry(file)) !== undefined
+      return isQueued ? file : attachReference(waypost, file, options, owner)
+    }
+
+    // A temporary identity stores nothing on disk, and a former member could never upload the file.
+    const canQueue = self.isPersistent && this.#document.role !== undefined
+    const enqueue = (sealer: FileSealer, signal: AbortSignal) => this.#enqueue(sealer, signal)
+    return attachFile(waypost, file, options, owner, canQueue ? enqueue : undefined)
+  }
+
+  async detach(attachment: Attachment, options?: AttachmentCallOptions): Promise<void> {
+    const { remove, toOwningDocument } = await loadAttachments()
+    const { waypost } = this.#host
+    const owner = toOwningDocument(this.#document)
+
+    const entry = await this.#findEntry(attachment)
+    if (entry === undefined) {
+      return remove(waypost, attachment, options, owner)
+    }
+
+    // The edge may have even a queued file, if its answer was lost. And an upload that finished
+    // after our request would attach the file again, so we make that request under the file's lock.
+    const asWriter: typeof owner.asWriter = (signal, send) =>
+      this.#withLock(entry, signal, async () => {
+        await owner.asWriter(signal, send)
+        await this.#remove(entry)
+      })
+
+    await remove(waypost, attachment, options, { ...owner, asWriter })
+    await this.#read()
+  }
+
+  /** Resolves when the edge has the files that are waiting now, and rejects if it refuses one. */
+  async flush(signal: AbortSignal): Promise<void> {
+    if (this.isEmpty) {
+      return
+    }
+
+    await orAborted(this.#uploadEach(), signal)
+    if (this.error !== undefined) {
+      throw this.error
+    }
+  }
+
+  async #enqueue(sealer: FileSealer, signal: AbortSignal): Promise<Attachment> {
+    const queue = await this.#openQueue()
+    const entry = await queue.add([sealer], () => null)
+
+    await this.#readings.run(async () => {
+      this.#entryIds = [...this.#entryIds, entry.id]
+    })
+
+    // The call has rejected meanwhile, so nobody would ever get the file's reference.
+    if (signal.aborted) {
+      await queue.remove(entry)
+    }
+
+    this.#onChange()
+    this.#announceProgress()
+    this.#requestUpload()
+    return fileOf(entry)
+  }
+
+  async #remove(entry: QueuedFile): Promise<void> {
+    const queue = await this.#openQueue()
+    await queue.remove(entry)
+    this.#announceProgress()
+  }
+
+  /** The attachment comes from the application, and has not been validated yet. */
+  async #findEntry(attachment: Attachment | undefined): Promise<QueuedFile | undefined> {
+    if (attachment?.document !== this.#document.id) {
+      return undefined
+    }
+
+    const entries = await listQueuedFiles(this.#host, this.#document.id)
+    return entries.find((entry) => fileOf(entry).id === attachment.id)
+  }
+
+  // ---- uploading --------------------------------------------------------------------------------
+
+  async #uploadAll(): Promise<void> {
+    await this.#read()
+
+    if (this.#document.synced && !this.isEmpty) {
+      await this.#uploadEach()
+    }
+  }
+
+  /** Rejects during an outage, but only records a refusal, so that the other files get a turn. */
+  async #uploadEach(): Promise<void> {
+    const queue = await this.#openQueue()
+
+    for (const entry of await queue.list()) {
+      try {
+        await this.#withLock(entry, this.#signal, (signal) => this.#upload(entry, signal))
+      } catch (error) {
+        if (this.#signal.aborted || !isRefusal(error)) {
+          throw error
+        }
+
+        this.#recordRefusal(entry, error)
+      }
+    }
+
+    await this.#read()
+  }
+
+  async #upload(entry: QueuedFile, signal: AbortSignal): Promise<void> {
+    // While we waited for the lock, the file may have been uploaded or detached.
+    await this.#read()
+    if (!this.#entryIds.includes(entry.id)) {
+      return
+    }
+
+    const queue = await this.#openQueue()
+    await queue.upload(entry, signal, (fraction) => {
+      if (fraction > 0) {
+        this.#announceProgress()
+      }
+    })
+    await this.#remove(entry)
+  }
+
+  #recordRefusal(entry: QueuedFile, cause: WaypostError): void {
+    const { id, name } = fileOf(entry)
+    const problem = `the file '${name}' was not uploaded: ${cause.message}`
+
+    // Like a document's other errors, this stays the same object for as long as the problem lasts.
+    if (this.#refusals.get(entry.id)?.code !== cause.code) {
+      const hint = 'It waits on this device. `detach()` or `discardUnsent()` gives it up.'
+      const error = new WaypostError(cause.code, problem, { cause, hint })
+      this.#refusals.set(entry.id, Object.assign(error, { attachmentId: id }))
+    }
+
+    clearTimeout(this.#pauseTimer)
+    this.#pauseTimer = setTimeout(this.#requestUpload, REFUSAL_PAUSE_MS)
+  }
+
+  /** The signal that `work` gets also aborts if another tab takes the file over. */
+  async #withLock(
+    { id }: QueuedFile,
+    signal: AbortSignal,
+    work: (signal: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    const lost = new AbortController()
+    const unlock = await takeOrStealLock(this.#host.storage, `${ACTIVITY} ${id}`, {
+      waitMs: LOCK_WAIT_MS,
+      progressAtMs: () => this.#progressAtMs,
+      signal,
+      onLost: () => lost.abort(),
+    })
+
+    await work(AbortSignal.any([signal, lost.signal])).finally(unlock)
+  }
+
+  async #openQueue() {
+    const { UploadQueue, toOwningDocument } = await loadAttachments()
+    const folder = queueFolder(this.#document.id)
+    return new UploadQueue<null>(this.#host.waypost, folder, toOwningDocument(this.#document))
+  }
+}

@@ -1,0 +1,449 @@
+// Tests files that are attached to a document while the edge is out of reach, in virtual time.
+
+import { beforeEach, expect, it } from 'vitest'
+import type { Attachment } from '../../client/attachments.ts'
+import { CHUNK_BYTES, QUEUED_FILE_BYTES_MAX } from '../../protocol/attachments/limits.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
+import {
+  DAY,
+  errorCode,
+  HOUR,
+  MINUTE,
+  startTeam,
+  type Tab,
+  type Team,
+} from '../sim/clients/team.ts'
+import { createFile } from './simulated-file.ts'
+
+let team: Team
+beforeEach(async () => {
+  team = await startTeam()
+})
+
+async function openIn(tab: Tab, name = 'board') {
+  const board = await tab.run((waypost) => team.sdk.openDocument(waypost, name))
+
+  const attach = (file = createFile()) =>
+    tab.run(async () => {
+      const attachment = await board.attach(file)
+      board.doc.getMap().set('photo', attachment)
+      return attachment
+    })
+  const download = (attachment: Attachment) =>
+    tab.run((waypost) => team.sdk.attachments.download(waypost, attachment))
+  const countStoredChunks = () =>
+    tab.run(async (waypost) => {
+      const { storage } = team.sdk.getFeatureHost(waypost, 'attachments')
+      return (await storage.list('queued-chunks/')).length
+    })
+
+  return { tab, device: tab.device, board, attach, download, countStoredChunks }
+}
+
+async function open(userId: string, name?: string) {
+  return openIn(await team.device(userId).open(), name)
+}
+
+/** Opens Ada's board, and shares it with Bob. */
+async function openShared() {
+  const ada = await open('ada')
+  await ada.tab.run(() => ada.board.doc.getMap().set('title', 'Trip'))
+  const bob = await open('bob', await ada.tab.run(() => ada.board.members.invite('write')))
+  await team.advance(MINUTE)
+
+  return { ada, bob }
+}
+
+it('resolves online only when the edge has the file, without storing it on the device', async () => {
+  const { ada, bob } = await openShared()
+  const fractions: number[] = []
+  const onProgress = (fraction: number) => void fractions.push(fraction)
+  const photo = await ada.tab.run(() =>
+    ada.board.attach(createFile(2 * CHUNK_BYTES), { onProgress }),
+  )
+
+  expect([fractions, ada.board.saved]).toEqual([[0.5, 1], 'edge'])
+  expect(await ada.countStoredChunks()).toBe(0)
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+it('keeps a file through a crash, uploads it later, and then releases it', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.tab.run(() => ada.board.attach(createFile(600_000)))
+
+  expect(ada.board.saved).toBe('device')
+  expect(await ada.tab.run(() => ada.board.attach(photo))).toEqual(photo)
+  await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow('1 attached file')
+  await expect(bob.download(photo)).rejects.toMatchObject({
+    code: 'not-found',
+    message: expect.stringContaining('not been uploaded yet'),
+  })
+
+  ada.device.crash()
+  const [first, second] = [await open('ada'), await open('ada')]
+  expect([first.board.saved, second.board.saved]).toEqual(['device', 'device'])
+  expect(await first.download(photo)).toMatchObject({ name: 'photo.png', size: 600_000 })
+
+  ada.device.goOnline()
+  await team.until(() => first.board.saved === 'edge' && second.board.saved === 'edge')
+  expect(await bob.download(photo)).toMatchObject({ size: 600_000 })
+  expect(await first.countStoredChunks()).toBe(0)
+  await first.tab.run((waypost) => waypost.signOut())
+})
+
+it('makes `sync()` wait for the file of a document that was created offline', async () => {
+  const tab = await team.device('ada').open()
+  tab.device.goOffline()
+  const ada = await openIn(tab)
+  const photo = await ada.attach()
+
+  ada.device.goOnline()
+  await tab.run(() => ada.board.sync())
+
+  expect([ada.board.saved, await ada.countStoredChunks()]).toEqual(['edge', 0])
+  expect(await errorCode(ada.download(photo))).toBe('none')
+})
+
+it('uploads the file of a closed document in the background', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.tab.run(() => ada.board.attach(createFile()))
+  await ada.tab.run(() => ada.board.close())
+
+  ada.device.goOnline()
+  await team.advance(5 * MINUTE)
+
+  expect(await errorCode(bob.download(photo))).toBe('none')
+  expect(await ada.countStoredChunks()).toBe(0)
+})
+
+it('lets another tab upload the file of one that has closed', async () => {
+  const { ada, bob } = await openShared()
+  const other = await open('ada')
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  await team.advance(MINUTE)
+  ada.tab.crash()
+
+  ada.device.goOnline()
+  await team.until(() => other.board.saved === 'edge')
+
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+/** Attaches a file, and goes offline after its first chunk. */
+async function interruptUpload(file: File, onOutage = () => {}) {
+  const { ada, bob } = await openShared()
+  const onProgress = () => {
+    ada.device.goOffline()
+    onOutage()
+  }
+
+  return { ada, bob, attaching: ada.tab.run(() => ada.board.attach(file, { onProgress })) }
+}
+
+it('queues a file whose upload an outage interrupts', async () => {
+  const { ada, bob, attaching } = await interruptUpload(createFile(3 * CHUNK_BYTES))
+  const photo = await attaching
+  expect(ada.board.saved).toBe('device')
+
+  ada.device.goOnline()
+  await team.until(() => ada.board.saved === 'edge')
+  expect(await bob.download(photo)).toMatchObject({ size: 3 * CHUNK_BYTES })
+})
+
+it('never encrypts other content with the key of an interrupted upload', async () => {
+  const file = createFile(2 * CHUNK_BYTES)
+  const { slice } = createFile(2 * CHUNK_BYTES, { byte: 1 })
+  const { ada, attaching } = await interruptUpload(file, () => void Object.assign(file, { slice }))
+
+  expect(await errorCode(attaching)).toBe('damaged')
+  expect(await ada.countStoredChunks()).toBe(0)
+})
+
+it('reports a refused file, keeps it, and tries it again', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const { ada, bob } = await openShared()
+  expect(await errorCode(ada.attach())).toBe('quota')
+
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  const reported: unknown[] = []
+  ada.board.on('status', ({ error }) => reported.push(error?.attachmentId))
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(reported).toContain(photo.id)
+  expect(ada.board).toMatchObject({ state: 'connected', saved: 'device', error: { code: 'quota' } })
+  expect(await errorCode(ada.tab.run(() => ada.board.sync()))).toBe('quota')
+  expect(await errorCode(ada.download(photo))).toBe('none')
+  expect(bob.board.doc.getMap().get('photo')).toEqual(photo)
+
+  Object.assign(team.edge.env, { ATTACHMENT_BUDGET_SCALE: '1' })
+  team.edge.hibernate()
+  await team.until(() => ada.board.saved === 'edge', 2 * HOUR)
+  expect(ada.board.error).toBeUndefined()
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+it('gives up a refused file when it is detached', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const ada = await open('ada')
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  await ada.tab.run(() => ada.board.detach(photo))
+
+  expect([ada.board.saved, ada.board.error]).toEqual(['edge', undefined])
+  expect(await ada.countStoredChunks()).toBe(0)
+})
+
+it("keeps a queued file when the user's identity is replaced", async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const ada = await open('ada')
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  const secret = () => team.secret('ada', 2)
+  await ada.tab.run((waypost) => team.sdk.replaceIdentity(waypost, { secret }))
+  const renewed = await openIn(await ada.device.open({ version: 2 }))
+
+  expect(renewed.board.saved).toBe('device')
+  expect(await errorCode(renewed.download(photo))).toBe('none')
+})
+
+it('does not bring back a file that is detached while it is queued', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach(createFile(2 * CHUNK_BYTES))
+
+  ada.device.goOnline()
+  await ada.tab.run(() => ada.board.detach(photo))
+  await team.advance(MINUTE)
+
+  expect(await errorCode(bob.download(photo))).toBe('not-found')
+  expect(await ada.countStoredChunks()).toBe(0)
+})
+
+it('keeps the file of a removed member until it is discarded', async () => {
+  const { ada, bob } = await openShared()
+  bob.device.goOffline()
+  const photo = await bob.attach()
+  await ada.tab.run(() => ada.board.members.remove({ userId: 'bob' }))
+  bob.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect([bob.board.error?.code, bob.board.saved]).toEqual(['removed', 'device'])
+  expect(await errorCode(bob.download(photo))).toBe('none')
+
+  await bob.tab.run(() => bob.board.discardUnsent())
+  expect(await bob.countStoredChunks()).toBe(0)
+})
+
+it('erases a queued file with its deleted document', async () => {
+  const { ada, bob } = await openShared()
+  bob.device.goOffline()
+  await bob.attach()
+  await ada.tab.run(() => ada.board.delete())
+  bob.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect([bob.board.error?.code, await bob.countStoredChunks()]).toEqual(['deleted', 0])
+})
+
+it('rejects offline if the file cannot wait on the device', async () => {
+  const ada = await open('ada')
+  const guest = await openIn(await team.device('bob').open({ identity: undefined }))
+  ada.device.goOffline()
+  guest.device.goOffline()
+
+  const large = createFile(QUEUED_FILE_BYTES_MAX + 1)
+  expect(await errorCode(ada.attach(large))).toBe('edge-unreachable')
+  expect(await errorCode(guest.attach())).toBe('edge-unreachable')
+})
+
+/** Answers this tab's requests for attachments in place of the edge. Its sockets keep working. */
+function answerForEdge({ page }: Tab, answer = () => new FakeResponse('', { status: 503 })) {
+  page.intercept = async (request, forward) =>
+    request.url.includes('/attachments/') ? answer() : forward()
+}
+
+it('counts the file of another tab, and takes it over, while both are connected', async () => {
+  const { ada, bob } = await openShared()
+  const other = await open('ada')
+  await team.advance(MINUTE)
+  answerForEdge(ada.tab)
+  answerForEdge(other.tab)
+  const photo = await ada.attach()
+  await team.advance(MINUTE)
+
+  expect([other.board.state, other.board.saved]).toEqual(['connected', 'device'])
+  expect(await errorCode(other.tab.run(() => other.board.sync()))).not.toBe('none')
+
+  ada.tab.crash()
+  other.tab.page.intercept = undefined
+  await team.until(() => other.board.saved === 'edge')
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+it('stops reporting a refused file that another tab has detached', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const [ada, other] = [await open('ada'), await open('ada')]
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+  expect(other.board.error?.code).toBe('quota')
+
+  await ada.tab.run(() => ada.board.detach(photo))
+  await team.advance(MINUTE)
+
+  expect([other.board.saved, other.board.error]).toEqual(['edge', undefined])
+})
+
+it('takes a file over from a tab that was suspended during its upload', async () => {
+  const { ada, bob } = await openShared()
+  answerForEdge(ada.tab)
+  const photo = await ada.attach()
+  await team.advance(5_000)
+  ada.tab.page.suspend()
+
+  const other = await open('ada')
+  await team.until(() => other.board.saved === 'edge')
+  expect(await errorCode(bob.download(photo))).toBe('none')
+
+  ada.tab.page.intercept = undefined
+  ada.tab.page.resume()
+  await team.advance(MINUTE)
+  expect([ada.board.saved, ada.board.error]).toEqual(['edge', undefined])
+})
+
+it("reports that a file waits for the edge's daily quota", async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  const error = { code: 'quota', message: "today's budget is used up", retryAfterMs: HOUR }
+  answerForEdge(ada.tab, () => FakeResponse.json({ error }, { status: 429 }))
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(ada.board.error).toMatchObject({ code: 'quota', attachmentId: photo.id })
+
+  ada.tab.page.intercept = undefined
+  await team.until(() => ada.board.saved === 'edge', 2 * HOUR)
+  expect(await errorCode(bob.download(photo))).toBe('none')
+})
+
+it('reopens a closed document only once an hour for a file that stays refused', async () => {
+  const { ada, bob } = await openShared()
+  bob.device.goOffline()
+  await bob.tab.run(() => bob.board.attach(createFile()))
+  await bob.tab.run(() => bob.board.close())
+  await ada.tab.run(() => ada.board.members.add({ userId: 'bob' }, 'read'))
+  await ada.tab.close()
+  bob.device.goOnline()
+  await team.advance(HOUR)
+
+  let openings = 0
+  bob.tab.page.intercept = (request, forward) => {
+    openings += Number(request.url.includes(bob.board.id))
+    return forward()
+  }
+  await team.advance(2 * HOUR)
+
+  expect(openings).toBe(2)
+  expect(await bob.countStoredChunks()).toBe(1)
+})
+
+it('keeps a file that a new device has attached to a deleted document', async () => {
+  const ada = await open('ada')
+  await ada.tab.run(() => ada.board.delete())
+  const tab = await team.device('ada', 'phone').open()
+  tab.device.goOffline()
+  const phone = await openIn(tab)
+  const photo = await tab.run(() => phone.board.attach(createFile()))
+  tab.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(phone.board.error?.code).toBe('deleted')
+  expect(await errorCode(phone.download(photo))).toBe('none')
+
+  await tab.run(() => phone.board.discardUnsent())
+  expect(await phone.countStoredChunks()).toBe(0)
+})
+
+it('reports the loss of a file when the browser evicts the storage', async () => {
+  const { ada } = await openShared()
+  answerForEdge(ada.tab)
+  await ada.attach()
+  await team.advance(MINUTE)
+  const reported: unknown[] = []
+  ada.tab.page.uncaught = (error) => void reported.push(error)
+
+  ada.device.evict()
+  await team.advance(MINUTE)
+
+  expect(ada.board.saved).toBe('memory')
+  expect(reported).toMatchObject([{ code: 'unsent-work' }])
+})
+
+it('rejects if the disk is full, and leaves nothing behind', async () => {
+  const { ada } = await openShared()
+  ada.device.goOffline()
+  ada.device.disk.isFull = true
+
+  expect(await errorCode(ada.attach(createFile(2 * CHUNK_BYTES)))).toBe('storage-failed')
+  expect([ada.board.saved, await ada.countStoredChunks()]).toEqual(['edge', 0])
+})
+
+it('queues a file on a page that has loaded offline, and uploads it under new keys', async () => {
+  const { ada, bob } = await openShared()
+  await open('eve', await ada.tab.run(() => ada.board.members.invite('write')))
+  await team.advance(MINUTE)
+  const { url } = bob.board
+  bob.device.crash()
+  bob.device.goOffline()
+  await ada.tab.run(() => ada.board.members.remove({ userId: 'eve' }))
+  await team.advance(MINUTE)
+  await ada.tab.close()
+  team.device('eve').crash()
+  await team.advance(2 * DAY)
+
+  const reloaded = await open('bob', url)
+  const photo = await reloaded.attach()
+  bob.device.goOnline()
+  await team.until(() => reloaded.board.saved === 'edge')
+
+  expect(await errorCode((await open('ada')).download(photo))).toBe('none')
+})
+
+it("does not mistake another document's reference for a queued file with the same id", async () => {
+  const { ada } = await openShared()
+  const notes = await openIn(ada.tab, 'notes')
+  ada.device.goOffline()
+  const forged = { ...(await ada.attach()), document: notes.board.id }
+
+  expect(await errorCode(ada.tab.run(() => ada.board.attach(forged)))).toBe('timeout')
+})
+
+it('lets only one tab upload a file over a slow connection', async () => {
+  const [ada, other] = [await open('ada'), await open('ada')]
+  ada.device.goOffline()
+  await ada.attach(createFile(6 * CHUNK_BYTES))
+  const uplinks = [ada.tab.page.uplink, other.tab.page.uplink]
+  for (const uplink of uplinks) {
+    uplink.bytesPerSecond = CHUNK_BYTES / 12
+    uplink.totalBytes = 0
+  }
+
+  ada.device.goOnline()
+  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge')
+
+  const sentBytes = uplinks.reduce((sum, { totalBytes }) => sum + totalBytes, 0)
+  expect(sentBytes).toBeLessThan(7 * CHUNK_BYTES)
+})
