@@ -71,6 +71,7 @@ export class EncryptedLink {
               : { kind: 'pathUp', path, monitor: new PathMonitor() },
           ),
         pathDown: (path) => this.#host.dispatch({ kind: 'pathDown', path }),
+        overdue: () => {},
         dropped: (reason) => this.#dropped(reason),
       },
     )
@@ -209,6 +210,7 @@ export class EncryptedLink {
         return this.#dropped(effect.reason)
 
       case 'deliverDatagram':
+      case 'overdue':
       case 'directSilent':
       case 'directResponsive':
         return

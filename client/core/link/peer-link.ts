@@ -530,12 +530,17 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'unanswered':
         return this.#onUnanswered()
 
+      case 'overdue':
+        return this.#probeIfHost()
+
       case 'directSilent':
         // The direct connection has gone silent, perhaps because we have lost our network. The
         // sockets of our rooms would then be dead too, so we make them check.
         for (const room of listRooms(this.#relays)) {
           room.dispatch({ kind: 'mayBeDead' })
         }
+
+        this.#probeIfHost()
         return this.#direct.negotiation?.dispatch({ kind: 'silent' })
 
       case 'directResponsive':
@@ -543,6 +548,18 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
       case 'drop':
         return this.dropped(effect.reason)
+    }
+  }
+
+  /**
+   * The endpoint is slow to answer. A room would take 30 seconds to notice that it has frozen, which
+   * is too long to wait for a host, so we have the rooms that it hosts check on it now.
+   */
+  #probeIfHost(): void {
+    for (const room of listRooms(this.#relays)) {
+      if (room.hostId === this.connectionId) {
+        room.dispatch({ kind: 'probe', to: this.connectionId })
+      }
     }
   }
 
@@ -599,6 +616,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         negotiation?.onSecured()
       },
       pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
+      overdue: () => this.#probeIfHost(),
       dropped: (reason) => this.dropped(reason),
     }
   }

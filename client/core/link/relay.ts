@@ -25,6 +25,8 @@ export interface RoomRelay {
   readonly network: string
   /** Our first handshake message, if the edge passed it to all members as we entered the room. */
   readonly sentHello: Hello | undefined
+  /** The connection id of the room's host. Rooms that only features use have none. */
+  readonly hostId?: string
   /** Estimates how long handshakes queue in this room. */
   readonly load: HandshakeLoad
   /** The room's state. Its `roster.access` has the rights of the members, by connection id. */

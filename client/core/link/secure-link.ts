@@ -47,6 +47,8 @@ export interface SecureLinkListener {
   pathUp(via: PathName, roundTripMs?: number): void
   /** Called when no path of this kind can send frames any more. */
   pathDown(via: PathName): void
+  /** Called when a handshake message is repeated, because the peer has not answered it. */
+  overdue(): void
   dropped(reason: DropReason): void
 }
 
@@ -200,6 +202,9 @@ export class SecureLink {
         this.#eraseAlarm?.cancel()
         this.#eraseAlarm = undefined
         return this.#tasks.closeSession(effect.sessionId)
+
+      case 'overdue':
+        return this.#listener.overdue()
 
       case 'drop':
         return this.#listener.dropped(effect.reason)

@@ -7,7 +7,8 @@
 //   interrupted   We have lost our own socket, and so hear nothing more from the edge.
 //   resignation   A member has noticed its own loss, which takes a few seconds, and has withdrawn
 //                 as a candidate. It tells the others over its direct links.
-//   disconnected  The edge has noticed a member's loss, which can take 30 seconds.
+//   disconnected  The edge has noticed a member's loss. That takes about five seconds if a link is
+//                 waiting for the host and so has it probed, and otherwise up to 40.
 
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
@@ -101,6 +102,7 @@ export class HostTracker {
       // `onMemberLeft` is about to be called for it, and causes another election.
       if (elected !== undefined) {
         const { id, access } = elected
+        this.#connection.hostId = connectionId
         this.#setHost({ id, userId: access?.userId, connectionId, term, isSelf })
       }
     }

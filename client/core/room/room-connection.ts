@@ -69,6 +69,8 @@ export class RoomConnection implements RoomRelay {
    * only during the event `entered`. The links that start then use it instead of sending their own.
    */
   sentHello: Hello | undefined
+  /** The connection id of the room's host, which host-tracker.ts sets for the links. */
+  hostId?: string
   readonly listener: (event: RoomEvent) => void
   readonly #options: RoomConnectionOptions
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>

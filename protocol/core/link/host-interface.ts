@@ -127,6 +127,8 @@ export type LinkEffect =
    * decrypt them.
    */
   | { readonly kind: 'unanswered' }
+  /** An acknowledgement is late, so we are resending. The peer may have frozen. */
+  | { readonly kind: 'overdue' }
   /** Reports that we have ignored a frame, so that the host can count it. */
   | { readonly kind: 'drop'; readonly reason: DropReason }
   | DirectPathEffect

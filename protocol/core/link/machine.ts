@@ -22,7 +22,7 @@
 // 4. Memory is bounded by the window, the largest message, and the host's queue limit.
 // 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
 
-import { earliest } from '../base/deadlines.ts'
+import { earliest, hasPassed } from '../base/deadlines.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
@@ -476,6 +476,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     for (const frame of framesForNewPath) {
       this.#transmitData(path, frame, nowMs)
+    }
+
+    if (hasPassed(sending.timer.dueAtMs, nowMs)) {
+      this.#emit({ kind: 'overdue' })
     }
 
     const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS

@@ -88,6 +88,11 @@ export class PingSchedule {
     this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, pingLeavesAtMs + PONG_TIMEOUT_MS)
   }
 
+  /** Brings the next ping forward, unless it is due by then anyway. */
+  pingBy(atMs: number): void {
+    this.#pingAtMs = Math.min(this.#pingAtMs, atMs)
+  }
+
   /** Allows less time for the pong, because we have reason to doubt the socket. */
   shortenDeadline(nowMs: number): void {
     this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, nowMs + PONG_SHORT_TIMEOUT_MS)

@@ -213,6 +213,11 @@ export class ReconnectingSocket {
     this.#pings.onPinged(nowMs)
   }
 
+  /** Makes sure that we ping no later than this, because the edge has asked for it. */
+  pingBy(atMs: number): void {
+    this.#pings.pingBy(atMs)
+  }
+
   /**
    * Records that the edge has accepted the socket, along with the ping interval that the edge
    * requires.

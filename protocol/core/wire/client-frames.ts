@@ -156,6 +156,9 @@ export const CLIENT_LAYOUTS = {
   /** Prompts the room to remove silent members. `swept` answers with the room's time. */
   sweep: {},
   swept: { nowMs: t.u48 },
+  /** Asks the room to check whether this member is still there. */
+  probe: { address: t.u32 },
+  pingWanted: { withinMs: t.u32 },
   /** A client reports how many more bytes it has read. */
   drained: { bytes: t.u32 },
   /** A client asks for a new *pass*, the ticket for its next socket. `pass` is the answer. */

@@ -125,6 +125,7 @@ export class LinkPair {
       {
         frame: (path, bytes) => party.received.push(`${path} ${new TextDecoder().decode(bytes)}`),
         pathUp: (path) => void party.up.add(path),
+        overdue: () => {},
         pathDown: (path) => {
           party.up.delete(path)
           party.downs++

@@ -45,6 +45,7 @@ export async function securePair(): Promise<[End, End]> {
         frame: (_, bytes) => end.frames.push(new TextDecoder().decode(bytes)),
         pathUp: () => end.up++,
         pathDown: () => end.up--,
+        overdue: () => {},
         dropped: (reason) => end.drops.push(reason),
       },
     )

@@ -132,6 +132,7 @@ export class Hostile {
       // Pass renewals are rare here, because each one costs the room an HMAC.
       () => (random.chance(0.05) ? { kind: 'passWanted' } : { kind: 'sweep' }),
       () => ({ kind: 'pass', pass: 'A'.repeat(random.below(90)) }),
+      () => ({ kind: 'probe', address }),
       () => ({ kind: 'drained', bytes: random.u32() }),
       () => ({
         kind: 'join',

@@ -113,6 +113,8 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   swept: frame<'swept'>({ kind: kind('swept'), nowMs: u48 }),
   metadata: frame<'metadata'>({ kind: kind('metadata'), address: u32, metadata: bytes }),
   sweep: frame<'sweep'>({ kind: kind('sweep') }),
+  probe: frame<'probe'>({ kind: kind('probe'), address: u32 }),
+  pingWanted: frame<'pingWanted'>({ kind: kind('pingWanted'), withinMs: u32 }),
   drained: frame<'drained'>({ kind: kind('drained'), bytes: u32 }),
   passWanted: frame<'passWanted'>({ kind: kind('passWanted') }),
   pass: frame<'pass'>({ kind: kind('pass'), pass: text }),

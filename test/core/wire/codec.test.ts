@@ -48,6 +48,8 @@ const SIZES: Partial<Record<FrameKind, number>> = {
   swept: 7,
   revoked: 53,
   sweep: 1,
+  probe: 5,
+  pingWanted: 5,
   drained: 5,
   passWanted: 1,
   undeliverable: 6,

@@ -43,6 +43,8 @@ const FRAMES_EVER = {
   37: 'append',
   38: 'appended',
   39: 'logged',
+  40: 'probe',
+  41: 'pingWanted',
   48: 'linkData',
   49: 'linkAck',
   50: 'linkDatagram',

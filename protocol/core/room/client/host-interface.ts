@@ -64,6 +64,8 @@ export type RoomClientInput =
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   /** Like `relay`, for setting up a direct connection. It overtakes the queued frames. */
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
+  /** Asks the room to disconnect this member unless it shows a sign of life within seconds. */
+  | { readonly kind: 'probe'; readonly to: string }
   /** Sends a frame to all members, without any guarantee of delivery. */
   | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
   /**

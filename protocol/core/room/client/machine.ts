@@ -198,7 +198,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
       case 'relay':
       case 'signal':
-        return this.#sendToMember(input.kind, input.to, input.payload)
+      case 'probe':
+        return this.#sendToMember(input)
 
       case 'broadcast':
         // If we are not in the room, the frame is sent after we enter, or dropped with the socket.
@@ -428,6 +429,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'swept':
         return this.#clock.onAnswer(nowMs, frame.nowMs)
 
+      // Either someone has probed us, or our sweep is needed to conclude a probe.
+      case 'pingWanted':
+        return this.#socket.pingBy(nowMs + frame.withinMs)
+
       case 'undeliverable':
         return // Links resend their own frames, and the roster shows whether a member is gone.
 
@@ -557,16 +562,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   // Frames wait in the send queue, which keeps to the room's rate limits. The send window also
   // limits how many messages may be on their way at once.
 
-  #sendToMember(kind: 'relay' | 'signal', to: string, payload: Uint8Array): void {
-    const address = this.canReach(to) ? this.roster.get(to)?.address : undefined
+  #sendToMember(input: Extract<RoomClientInput, { to: string }>): void {
+    const address = this.canReach(input.to) ? this.roster.get(input.to)?.address : undefined
     if (address === undefined) {
       return this.#emit({ kind: 'drop', reason: 'no-such-member' })
     }
 
-    if (kind === 'relay') {
-      this.outgoing.push(relayInPlace(address, payload))
+    if (input.kind === 'relay') {
+      this.outgoing.push(relayInPlace(address, input.payload))
     } else {
-      this.#sendUrgently({ kind, address, payload })
+      this.#sendUrgently({ ...input, address })
     }
   }
 

@@ -15,6 +15,7 @@ import type { ConnectedMembers } from './connected-members.ts'
 import type { RemovalNotice, RemovalReason } from './host-interface.ts'
 import type { NewEntry } from './log-entry.ts'
 import type { ConnectedMember, Endpoint } from './member.ts'
+import { hasFailedProbe } from './probes.ts'
 import type { RoomContext } from './room-context.ts'
 import type { RoomState } from './room-state.ts'
 import type { ReconnectingMember } from './shares.ts'
@@ -138,8 +139,8 @@ export class Leaves {
   }
 
   /**
-   * Disconnects the members that have been silent for the presence timeout, apart from `except`,
-   * and removes those whose grace period is over.
+   * Disconnects the members that have been silent for the presence timeout or throughout a probe
+   * (probes.ts), apart from `except`. Also removes those whose grace period is over.
    */
   sweep(except: ConnectedMember | undefined): void {
     const { config, nowMs } = this.#context
@@ -152,7 +153,8 @@ export class Leaves {
     }
 
     for (const member of this.#connected.all()) {
-      if (member !== except && nowMs - this.#lastActivityMs(member) > config.presenceTimeoutMs) {
+      const hasTimedOut = nowMs - this.#lastActivityMs(member) > config.presenceTimeoutMs
+      if (member !== except && (hasTimedOut || hasFailedProbe(this.#context, member))) {
         this.disconnect(member, 'vanished', { code: 'vanished' })
       }
     }

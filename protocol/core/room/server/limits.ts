@@ -116,6 +116,25 @@ export const PRESENCE_TIMEOUT_MS = 30_000
  */
 export const SWEEPERS = 16
 
+/**
+ * A probed member loses its socket unless it shows a sign of life within this time. Clients allow
+ * their own pings just as long, and it leaves room for a page that is busy for a few seconds.
+ */
+export const PROBE_TIMEOUT_MS = 4_000
+
+/**
+ * A probe waits behind the member's unread bytes, so its timeout grows by the time that they take
+ * at this rate. Otherwise anyone could disconnect a slow reader by sending it a lot first. Up to
+ * `READ_REPORT_BYTES` may have been read already, so a frozen member can gain 4 s from this.
+ */
+export const PROBE_READ_BYTES_PER_SECOND = 64 * KIB
+
+/**
+ * Minimum interval between two probes of one member, each of which costs a ping. The room ignores
+ * further requests.
+ */
+export const PROBE_INTERVAL_MS = 1_000
+
 // ---- send rates ---------------------------------------------------------------------------------
 
 /**

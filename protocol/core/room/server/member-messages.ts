@@ -35,6 +35,7 @@ import {
 } from './limits.ts'
 import { type ConnectedMember, setMetadata } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
+import { type ProbeContext, probe, requestPingAfterProbes } from './probes.ts'
 import type { RoomState } from './room-state.ts'
 
 /** What this class needs from the room's machine (machine.ts). */
@@ -159,12 +160,35 @@ export class MemberMessages {
 
       // The room has no timers, so members prompt it to check timeouts. The reply serves as a pong.
       case 'sweep':
-        this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
-        return this.#room.createLeaves().sweep(from)
+        return this.#sweep(from)
+
+      // The member is waiting for another one, which may have frozen.
+      case 'probe':
+        return this.#probe(from, frame.address)
 
       default:
         return this.#refuseFrame(from, 'unexpected', type)
     }
+  }
+
+  #sweep(from: ConnectedMember): void {
+    this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
+    this.#room.createLeaves().sweep(from)
+
+    // This sweep has replaced the sender's next ping, which we may have wanted for a probe.
+    requestPingAfterProbes(this.#probeContext, from, this.#room.connected.all())
+  }
+
+  #probe(from: ConnectedMember, address: number): void {
+    // A member that has just lost its socket needs no probe.
+    const member = this.#room.connected.at(address)
+    if (member !== undefined) {
+      probe(this.#probeContext, member, from)
+    }
+  }
+
+  get #probeContext(): ProbeContext {
+    return { directory: this.#directory, nowMs: this.#nowMs, emit: this.#room.emit }
   }
 
   /** Forwards a frame to one member. Hot path: replaces the address in place and copies nothing. */

@@ -53,6 +53,12 @@ export interface ConnectedMember extends RosterMember {
    * like a ping, because on a slow uplink the member's pings are delayed behind its messages.
    */
   activeAtMs: number
+  /**
+   * When the room last asked the member for a sign of life (probes.ts), and by when that had to
+   * arrive. Both are 0 if it has never asked.
+   */
+  probedAtMs: number
+  probeEndsAtMs: number
   metadata: Uint8Array
   /**
    * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate
@@ -82,6 +88,8 @@ export function newMember(
     audience,
     joinedAtMs: nowMs,
     activeAtMs: 0,
+    probedAtMs: 0,
+    probeEndsAtMs: 0,
     messagesFullAtMs: FULL_BUCKET,
     bytesFullAtMs: FULL_BUCKET,
     refusalsFullAtMs: FULL_BUCKET,
@@ -108,7 +116,7 @@ export function hasSentOnSocket({ activeAtMs, joinedAtMs }: ConnectedMember): bo
   return activeAtMs >= joinedAtMs
 }
 
-export const RECORD_VERSION = 6
+export const RECORD_VERSION = 7
 
 const FLOAT_BYTES = 8
 
@@ -120,6 +128,8 @@ const NUMBER_FIELDS = [
   'connectedAtMs',
   'joinedAtMs',
   'activeAtMs',
+  'probedAtMs',
+  'probeEndsAtMs',
   'messagesFullAtMs',
   'bytesFullAtMs',
   'refusalsFullAtMs',

@@ -54,6 +54,10 @@ export class Task {
       return this.postpone(nowMs)
     }
 
+    if (firstSentAtMs !== undefined) {
+      this.#emit({ kind: 'overdue' })
+    }
+
     this.markSent(message, nowMs)
     this.sendOnce(message)
   }

@@ -122,5 +122,7 @@ export type KeyExchangeEffect =
   | { readonly kind: 'endTask'; readonly taskId: number }
   /** This session has been replaced. Its id is that of the task that established it. */
   | { readonly kind: 'eraseSession'; readonly sessionId: number }
+  /** The peer's answer is late, so we are repeating a message. The peer may have frozen. */
+  | { readonly kind: 'overdue' }
   /** Count a message that was ignored. */
   | { readonly kind: 'drop'; readonly reason: DropReason }
