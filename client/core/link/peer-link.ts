@@ -552,8 +552,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * The endpoint is slow to answer. A room would take 30 seconds to notice that it has frozen, which
-   * is too long to wait for a host, so we have the rooms that it hosts check on it now.
+   * The endpoint is slow to answer. A room would take 30 seconds to notice that it has frozen,
+   * which is too long to wait for a host, so we have the rooms that it hosts check on it now.
    */
   #probeIfHost(): void {
     for (const room of listRooms(this.#relays)) {

@@ -30,7 +30,6 @@ import {
 import type { WelcomeFrame } from '../../wire/frames.ts'
 import { AWAITED_MAX, READ_REPORT_BYTES } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
-import { GracePeriods } from './grace-periods.ts'
 import type {
   EndReason,
   RoomClientConfig,
@@ -80,8 +79,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** Limits how many messages are unconfirmed. A pong confirms all that we sent before its ping. */
   #sendWindow = new SendWindow()
   readonly #joinBuilder: JoinBuilder
-  /** When each reconnecting member runs out of time. The room removes it at the next sweep. */
-  readonly #gracePeriods = new GracePeriods()
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
   #framesBeforeEntering: ClientFrame[] = []
@@ -152,12 +149,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     let next = this.#socket.wakeAtMs
     if (this.state === 'joined') {
-      next = Math.min(
-        next,
-        this.#sendAtMs,
-        this.#gracePeriods.sweepAtMs,
-        this.roster.missingUntilMs,
-      )
+      next = Math.min(next, this.#sendAtMs, this.roster.missingUntilMs)
     }
 
     return next === NEVER ? undefined : next
@@ -271,7 +263,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     this.#framesBeforeEntering = []
-    this.#gracePeriods.clear()
     this.roster.unconfirmAll()
     this.outgoing.clear()
   }
@@ -298,22 +289,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#emitEvents(this.roster.departMissing())
     }
 
-    // A reconnecting member has run out of time. A sweep makes the room announce its leave now.
-    if (nowMs >= this.#gracePeriods.sweepAtMs) {
-      this.#gracePeriods.removeEnded(nowMs)
-
-      if (isOurTurnToSweep(this.roster, this.#config.random)) {
-        this.#queueSweep(nowMs)
-      }
-    }
-
     this.#flush(nowMs)
-  }
-
-  /** Sends a sweep before the next ping is due. The socket counts it as that ping. */
-  #queueSweep(nowMs: number): void {
-    this.#sendUrgently({ kind: 'sweep' })
-    this.#socket.onPinged(nowMs)
   }
 
   #ping(socket: number): void {
@@ -429,7 +405,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'swept':
         return this.#clock.onAnswer(nowMs, frame.nowMs)
 
-      // Either someone has probed us, or our sweep is needed to conclude a probe.
+      // Either someone has probed us, or the room needs a sweep when one of its timeouts ends.
       case 'pingWanted':
         return this.#socket.pingBy(nowMs + frame.withinMs)
 
@@ -470,7 +446,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  /** Tracks active senders and grace periods, and then applies the frame to the roster. */
+  /** Tracks active senders, and then applies the frame to the roster. */
   #receiveLiveFrame(frame: LiveFrame, nowMs: number): void {
     if (frame.kind === 'metadata') {
       // Every newcomer publishes its presence once, which does not make it an active sender.
@@ -478,11 +454,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       if (isUpdate) {
         this.#recentSenders.record(frame.address, nowMs)
       }
-    }
-
-    // With this option, a member departs as soon as it loses its socket, and has no grace period.
-    if (!this.#config.dropsLostMembers) {
-      this.#gracePeriods.update(frame, nowMs)
     }
 
     // In a small room, a newcomer's first handshake message comes with its join.
@@ -520,7 +491,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     this.#reportMissingMembers(knownBefore)
     this.#emit({ kind: 'entered', isRejoin, isHelloSent: welcome.greeted })
-    this.#gracePeriods.start(this.roster.members(), nowMs)
 
     // Our metadata may have changed while the socket was connecting.
     if (this.#joinBuilder.hasMetadataChanged) {
@@ -608,10 +578,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
-    // a little early when we are sending anyway.
+    // a little early when we are sending anyway. The socket counts it as its next ping.
     const isSending = this.#sendAtMs <= nowMs
     if (isSending && doesEveryoneSweep(this.roster) && this.#socket.isPingNear(nowMs)) {
-      this.#queueSweep(nowMs)
+      this.#sendUrgently({ kind: 'sweep' })
+      this.#socket.onPinged(nowMs)
     }
 
     const memberCount = this.roster.presentCount + 1

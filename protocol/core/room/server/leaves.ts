@@ -15,7 +15,7 @@ import type { ConnectedMembers } from './connected-members.ts'
 import type { RemovalNotice, RemovalReason } from './host-interface.ts'
 import type { NewEntry } from './log-entry.ts'
 import type { ConnectedMember, Endpoint } from './member.ts'
-import { hasFailedProbe } from './probes.ts'
+import { hasFailedProbe, hasOpenProbe, requestPing } from './probes.ts'
 import type { RoomContext } from './room-context.ts'
 import type { RoomState } from './room-state.ts'
 import type { ReconnectingMember } from './shares.ts'
@@ -23,6 +23,9 @@ import { keepAliveIntervalMs } from './welcome.ts'
 
 /** The member list shows a reconnecting member with this `connectedAtMs`. */
 const NOT_CONNECTED = 0
+
+/** Timeouts that end within this time of each other share one sweep. */
+const SHARED_SWEEP_MS = 1_000
 
 export class Leaves {
   readonly #context: RoomContext
@@ -157,6 +160,27 @@ export class Leaves {
       if (member !== except && (hasTimedOut || hasFailedProbe(this.#context, member))) {
         this.disconnect(member, 'vanished', { code: 'vanished' })
       }
+    }
+  }
+
+  /**
+   * Sweeps at a member's request, and asks it to ping when the next grace period or probe ends. In
+   * a small room, that ping is another sweep. A large one gets frequent sweeps anyway.
+   */
+  sweepFor(requester: ConnectedMember): void {
+    this.sweep(requester)
+
+    const { directory } = this.#context
+    const probed = this.#connected.all().filter((member) => hasOpenProbe(directory, member))
+    const timeoutsAtMs = [
+      ...probed.map(({ probeEndsAtMs }) => probeEndsAtMs),
+      ...[...this.#state.reconnecting()].map(({ untilMs }) => untilMs),
+    ].sort((one, other) => one - other)
+
+    const [firstAtMs = 0] = timeoutsAtMs
+    const sweepAtMs = timeoutsAtMs.findLast((atMs) => atMs <= firstAtMs + SHARED_SWEEP_MS)
+    if (sweepAtMs !== undefined) {
+      requestPing(this.#context, requester, sweepAtMs)
     }
   }
 

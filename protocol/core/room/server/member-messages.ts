@@ -35,7 +35,7 @@ import {
 } from './limits.ts'
 import { type ConnectedMember, setMetadata } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
-import { type ProbeContext, probe, requestPingAfterProbes } from './probes.ts'
+import { probe } from './probes.ts'
 import type { RoomState } from './room-state.ts'
 
 /** What this class needs from the room's machine (machine.ts). */
@@ -160,7 +160,8 @@ export class MemberMessages {
 
       // The room has no timers, so members prompt it to check timeouts. The reply serves as a pong.
       case 'sweep':
-        return this.#sweep(from)
+        this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
+        return this.#room.createLeaves().sweepFor(from)
 
       // The member is waiting for another one, which may have frozen.
       case 'probe':
@@ -171,24 +172,14 @@ export class MemberMessages {
     }
   }
 
-  #sweep(from: ConnectedMember): void {
-    this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
-    this.#room.createLeaves().sweep(from)
-
-    // This sweep has replaced the sender's next ping, which we may have wanted for a probe.
-    requestPingAfterProbes(this.#probeContext, from, this.#room.connected.all())
-  }
-
   #probe(from: ConnectedMember, address: number): void {
+    const context = { directory: this.#directory, nowMs: this.#nowMs, emit: this.#room.emit }
+
     // A member that has just lost its socket needs no probe.
     const member = this.#room.connected.at(address)
     if (member !== undefined) {
-      probe(this.#probeContext, member, from)
+      probe(context, member, from)
     }
-  }
-
-  get #probeContext(): ProbeContext {
-    return { directory: this.#directory, nowMs: this.#nowMs, emit: this.#room.emit }
   }
 
   /** Forwards a frame to one member. Hot path: replaces the address in place and copies nothing. */

@@ -4,8 +4,8 @@
 // (leaves.ts) disconnects it if it stays silent. Only the room's own observation counts, so nobody
 // can have a responsive member disconnected. Clients probe only their host.
 //
-// The room has no timers, so it also asks the waiting member to ping when the probe ends. In a small
-// room, that ping is a sweep. A large one gets frequent sweeps anyway.
+// The room has no timers, so it also asks the waiting member to ping when the probe ends. In a
+// small room, that ping is a sweep. A large one gets frequent sweeps anyway.
 
 import { encode } from '../../wire/frames.ts'
 import type { MemberDirectory, RoomEffect } from './host-interface.ts'
@@ -13,7 +13,7 @@ import { PROBE_INTERVAL_MS, PROBE_READ_BYTES_PER_SECOND, PROBE_TIMEOUT_MS } from
 import type { ConnectedMember } from './member.ts'
 
 /** A probe needs none of the room's state, so it loads only two members after hibernation. */
-export interface ProbeContext {
+interface ProbeContext {
   readonly directory: MemberDirectory
   readonly nowMs: number
   emit(effect: RoomEffect): void
@@ -40,32 +40,30 @@ export function probe(
     requestPing(context, member, nowMs)
   }
 
-  requestPingAfterProbes(context, requester, [member])
-}
-
-/** Asks `waiting` to ping when the first open probe of these members ends, if there is one. */
-export function requestPingAfterProbes(
-  context: ProbeContext,
-  waiting: ConnectedMember,
-  members: readonly ConnectedMember[],
-): void {
-  const probed = members.filter((member) => hasOpenProbe(context.directory, member))
-  if (probed.length > 0) {
-    requestPing(context, waiting, Math.min(...probed.map((member) => member.probeEndsAtMs)))
+  if (hasOpenProbe(directory, member)) {
+    requestPing(context, requester, member.probeEndsAtMs)
   }
 }
 
-export function hasFailedProbe({ directory, nowMs }: ProbeContext, member: ConnectedMember): boolean {
+export function hasFailedProbe(
+  { directory, nowMs }: ProbeContext,
+  member: ConnectedMember,
+): boolean {
   return nowMs >= member.probeEndsAtMs && hasOpenProbe(directory, member)
 }
 
 /** True if the member has sent neither a message nor a ping since it was probed. */
-function hasOpenProbe(directory: MemberDirectory, member: ConnectedMember): boolean {
+export function hasOpenProbe(directory: MemberDirectory, member: ConnectedMember): boolean {
   const { activeAtMs, probedAtMs } = member
   return activeAtMs < probedAtMs && directory.lastPingMs(member) < probedAtMs
 }
 
-function requestPing({ nowMs, emit }: ProbeContext, to: ConnectedMember, byMs: number): void {
+/** Asks the member to send its next ping or sweep no later than `byMs`. */
+export function requestPing(
+  { nowMs, emit }: ProbeContext,
+  to: ConnectedMember,
+  byMs: number,
+): void {
   const withinMs = Math.max(0, Math.ceil(byMs - nowMs))
   emit({ kind: 'send', to, frame: encode({ kind: 'pingWanted', withinMs }) })
 }

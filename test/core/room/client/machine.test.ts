@@ -465,12 +465,8 @@ describe('the roster', () => {
     )
   })
 
-  it('asks the room to sweep when a member’s grace period ends', () => {
-    const scenario = joined(1).says({
-      kind: 'reconnecting',
-      address: member(1).address,
-      graceMs: 700,
-    })
+  it('sweeps at the time that the room has asked for', () => {
+    const scenario = joined(1).says({ kind: 'pingWanted', withinMs: 700 })
     expect(scenario.after(699).sent('sweep')).toHaveLength(0)
     expect(scenario.after(1).sent('sweep')).toHaveLength(1)
   })

@@ -14,6 +14,8 @@ import type {
 export class MachineDriver {
   readonly machine: KeyExchangeMachine
   nowMs = 1_000_000
+  /** The `overdue` effects accompany each repetition, so they are counted instead of listed. */
+  overdueCount = 0
   readonly #begun: Extract<KeyExchangeEffect, { kind: 'beginTask' }>[] = []
 
   constructor(wins = true) {
@@ -28,7 +30,8 @@ export class MachineDriver {
       }
     }
 
-    return effects.map(describeEffect)
+    this.overdueCount += effects.filter(({ kind }) => kind === 'overdue').length
+    return effects.filter((effect) => effect.kind !== 'overdue').map(describeEffect)
   }
 
   /**
@@ -142,7 +145,7 @@ export class MachineDriver {
   }
 }
 
-function describeEffect(effect: KeyExchangeEffect): string {
+function describeEffect(effect: Exclude<KeyExchangeEffect, { kind: 'overdue' }>): string {
   const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
   switch (effect.kind) {
     case 'beginTask':

@@ -25,6 +25,7 @@ describe('dialling', () => {
     expect(driver.after(60_000)).toEqual([])
     expect(driver.taskSends(1, 'm1')).toEqual(['say m1 on 1'])
     expect(driver.after(31_500)).toEqual([1, 3, 7, 15, 23, 31].map((at) => `${at}: say m1 on 1`))
+    expect(driver.overdueCount).toBe(6)
   })
 
   it('tries the next shared room after seven seconds without a response', () => {
