@@ -2,6 +2,8 @@
 // stolen devices, and login.browser.test.ts covers pages.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { getClient } from '../../client/core/client.ts'
+import type { Storage } from '../../client/core/identity/storage.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { connect, type LoggedInWaypost } from '../../client/index.ts'
 import { connect as connectNode } from '../../client/node/index.ts'
@@ -91,6 +93,18 @@ describe('a page load', () => {
 
     browser.isOffline = true
     expect(await browser.connect()).toHaveProperty('claims', { role: 'viewer' })
+  })
+
+  it('does not start offline without the claims that the handler gave', async () => {
+    const browser = await loggedIn(newUser(), { claims: { role: 'editor' } })
+    const waypost = await browser.connect()
+    const storage = getClient(waypost).parts.storage as Storage
+    await expect.poll(() => storage.get('login/claims')).toBeDefined()
+    await storage.commit(new Map([['login/claims', undefined]]))
+    await waypost.close()
+
+    browser.isOffline = true
+    expect(await codeOf(browser.connect())).toBe('edge-unreachable')
   })
 
   it.each([

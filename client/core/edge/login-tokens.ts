@@ -6,6 +6,7 @@
 // the grant does not list.
 
 import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
+import type { LoginGrant } from '../../../protocol/core/access/login.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
@@ -19,6 +20,9 @@ import { toPassSuffix } from './tokens.ts'
  */
 const TOKEN_REUSE_MS = 4 * MINUTE_MS
 
+/** How many refused names we remember. Access to any further ones returns without an event. */
+const REFUSED_NAMES_MAX = 1_000
+
 export class LoginTokens implements TokenProvider {
   readonly #grants: LoginGrants
   /**
@@ -26,6 +30,9 @@ export class LoginTokens implements TokenProvider {
    * the current token, so it gets a new one.
    */
   readonly #seenSockets = new WeakSet<object>()
+  /** The rooms and documents that the client has needed, and that no grant has covered since. */
+  readonly #refusedNames = new Set<string>()
+  #onRefusal: (() => void) | undefined
 
   constructor(grants: LoginGrants) {
     this.#grants = grants
@@ -33,6 +40,25 @@ export class LoginTokens implements TokenProvider {
 
   get isSigningOut(): boolean {
     return this.#grants.isSigningOut
+  }
+
+  get hasRefusals(): boolean {
+    return this.#refusedNames.size > 0
+  }
+
+  /** The listener is called whenever even a new grant lacks a room or a document that we need. */
+  setRefusalListener(listener: () => void): void {
+    this.#onRefusal = listener
+  }
+
+  /** Returns true if the grant covers something that was refused before. */
+  dropRefusalsCoveredBy(grant: LoginGrant): boolean {
+    const coveredNames = [...this.#refusedNames].filter((name) => covers(grant, name))
+    for (const name of coveredNames) {
+      this.#refusedNames.delete(name)
+    }
+
+    return coveredNames.length > 0
   }
 
   /** Resolves to the latest token, in the form in which it is sent to the edge. */
@@ -52,7 +78,10 @@ export class LoginTokens implements TokenProvider {
 
     const mayReuseToken = isFirstAttempt && this.#isRecentAndCovers(roomOrDocument)
     if (!mayReuseToken) {
-      await this.#grants.renew()
+      const grant = await this.#grants.renew()
+      if (roomOrDocument !== undefined && !covers(grant, roomOrDocument)) {
+        this.#recordRefusal(roomOrDocument)
+      }
     }
 
     return this.latest()
@@ -70,18 +99,26 @@ export class LoginTokens implements TokenProvider {
     this.#grants.close()
   }
 
+  #recordRefusal(name: string): void {
+    if (this.#refusedNames.size < REFUSED_NAMES_MAX) {
+      this.#refusedNames.add(name)
+    }
+
+    this.#onRefusal?.()
+  }
+
   #isRecentAndCovers(name: string | undefined): boolean {
     const grant = this.#grants.latest
-    if (grant === undefined || this.#grants.ageMs > TOKEN_REUSE_MS) {
-      return false
-    }
-
-    const document = parseDocumentScope(name)
-    if (document !== undefined) {
-      return matches(grant.documents, document)
-    }
-
-    // Rooms with reserved names belong to features, and need not be listed in the grant.
-    return name === undefined || isReservedName(name) || matches(grant.rooms, name)
+    return grant !== undefined && this.#grants.ageMs <= TOKEN_REUSE_MS && covers(grant, name)
   }
+}
+
+function covers(grant: LoginGrant, name: string | undefined): boolean {
+  const document = parseDocumentScope(name)
+  if (document !== undefined) {
+    return matches(grant.documents, document)
+  }
+
+  // Rooms with reserved names belong to features, and need not be listed in the grant.
+  return name === undefined || isReservedName(name) || matches(grant.rooms, name)
 }
