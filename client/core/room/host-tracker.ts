@@ -7,7 +7,8 @@
 //   interrupted   We have lost our own socket, and so hear nothing more from the edge.
 //   resignation   A member has noticed its own loss, which takes a few seconds, and has withdrawn
 //                 as a candidate. It tells the others over its direct links.
-//   disconnected  The edge has noticed a member's loss, which can take 30 seconds.
+//   disconnected  The edge has noticed a member's loss. That takes about five seconds if a link is
+//                 waiting for the host and so has it probed, and otherwise up to 40.
 
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
@@ -100,6 +101,7 @@ export class HostTracker {
       // The elected member may have just left the edge's list of members. We skip it then, because
       // `onMemberLeft` is about to be called for it, and causes another election.
       if (elected !== undefined) {
+        this.#connection.hostId = connectionId
         this.#setHost({ ...toContact(elected), connectionId, isSelf, term })
       }
     }

@@ -35,6 +35,7 @@ import {
 } from './limits.ts'
 import { type ConnectedMember, setMetadata } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
+import { probe } from './probes.ts'
 import type { RoomState } from './room-state.ts'
 
 /** What this class needs from the room's machine (machine.ts). */
@@ -160,10 +161,24 @@ export class MemberMessages {
       // The room has no timers, so members prompt it to check timeouts. The reply serves as a pong.
       case 'sweep':
         this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
-        return this.#room.createLeaves().sweep(from)
+        return this.#room.createLeaves().sweepFor(from)
+
+      // The member is waiting for another one, which may have frozen.
+      case 'probe':
+        return this.#probe(from, frame.address)
 
       default:
         return this.#refuseFrame(from, 'unexpected', type)
+    }
+  }
+
+  #probe(from: ConnectedMember, address: number): void {
+    const context = { directory: this.#directory, nowMs: this.#nowMs, emit: this.#room.emit }
+
+    // A member that has just lost its socket needs no probe.
+    const member = this.#room.connected.at(address)
+    if (member !== undefined) {
+      probe(context, member, from)
     }
   }
 
