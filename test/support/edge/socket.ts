@@ -253,8 +253,8 @@ export class RoomSocket {
         return `left ${frame.address} ${frame.reason}`
       }
 
-      if (frame.kind === 'swept') {
-        return 'swept'
+      if (frame.kind === 'swept' || frame.kind === 'pingWanted') {
+        return frame.kind
       }
 
       if (frame.kind !== 'roster') {
