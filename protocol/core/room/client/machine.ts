@@ -406,8 +406,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#clock.onAnswer(nowMs, frame.nowMs)
 
       // Either someone has probed us, or the room needs a sweep when one of its timeouts ends.
+      // A probe must not wait for a timer, which may be throttled or queued behind a long task.
       case 'pingWanted':
-        return this.#socket.pingBy(nowMs + frame.withinMs)
+        this.#socket.pingBy(nowMs + frame.withinMs)
+        return this.#socket.wake(nowMs)
 
       case 'undeliverable':
         return // Links resend their own frames, and the roster shows whether a member is gone.

@@ -135,6 +135,12 @@ export const PROBE_READ_BYTES_PER_SECOND = 64 * KIB
  */
 export const PROBE_INTERVAL_MS = 1_000
 
+/**
+ * How many probes one peer may begin. That is enough for an honest one, which probes only its host,
+ * but not for keeping a whole room under probe. The room ignores further requests.
+ */
+export const PROBE_RATE: Rate = { perSecond: 1, burst: 4 }
+
 // ---- send rates ---------------------------------------------------------------------------------
 
 /**

@@ -28,6 +28,7 @@ import type { Leaves } from './leaves.ts'
 import {
   APPEND_BYTES_MAX,
   METADATA_BYTES_MAX,
+  PROBE_RATE,
   READ_ONLY_APPEND_RATE,
   REFUSAL_RATE,
   TOKEN_COST,
@@ -63,6 +64,7 @@ export class MemberMessages {
   /** Rate limits that all connections of a peer share. */
   readonly #surchargesByPeer: PeerBuckets
   readonly #readOnlyAppends = new PeerBuckets(READ_ONLY_APPEND_RATE)
+  readonly #probesByPeer = new PeerBuckets(PROBE_RATE)
   /** When the current message arrived. */
   #nowMs = 0
 
@@ -178,7 +180,7 @@ export class MemberMessages {
     // A member that has just lost its socket needs no probe.
     const member = this.#room.connected.at(address)
     if (member !== undefined) {
-      probe(context, member, from)
+      probe(context, member, from, this.#probesByPeer)
     }
   }
 

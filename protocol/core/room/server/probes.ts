@@ -1,8 +1,9 @@
 // Finds out within seconds whether a member is still there, for those who are waiting for it.
 //
-// Any member can have another one *probed*. The room then asks that member to ping, and a sweep
-// (leaves.ts) disconnects it if it stays silent. Only the room's own observation counts, so nobody
-// can have a responsive member disconnected. Clients probe only their host.
+// A member with the right to send can have another one *probed*. The room then asks that member to
+// ping, and a sweep (leaves.ts) disconnects it if it stays silent. Only the room's own observation
+// counts, so nobody can have a responsive member disconnected. Clients probe only their host, but
+// the room cannot enforce that, because they elect the host themselves (../host-election.ts).
 //
 // The room has no timers, so it also asks the waiting member to ping when the probe ends. In a
 // small room, that ping is a sweep. A large one gets frequent sweeps anyway.
@@ -11,6 +12,7 @@ import { encode } from '../../wire/frames.ts'
 import type { MemberDirectory, RoomEffect } from './host-interface.ts'
 import { PROBE_INTERVAL_MS, PROBE_READ_BYTES_PER_SECOND, PROBE_TIMEOUT_MS } from './limits.ts'
 import type { ConnectedMember } from './member.ts'
+import type { PeerBuckets } from './peer-buckets.ts'
 
 /** A probe needs none of the room's state, so it loads only two members after hibernation. */
 interface ProbeContext {
@@ -19,19 +21,21 @@ interface ProbeContext {
   emit(effect: RoomEffect): void
 }
 
-/** Does nothing if the two members have different passwords. */
+/** Does nothing if the requester may not send, or has another password. */
 export function probe(
   context: ProbeContext,
   member: ConnectedMember,
   requester: ConnectedMember,
+  probesByPeer: PeerBuckets,
 ): void {
   const { directory, nowMs, emit } = context
-  if (member.audience !== requester.audience) {
+  if (member.audience !== requester.audience || !directory.maySend(requester)) {
     return
   }
 
   const wasJustProbed = nowMs - member.probedAtMs < PROBE_INTERVAL_MS
-  if (!wasJustProbed && !hasOpenProbe(directory, member)) {
+  const needsProbe = !wasJustProbed && !hasOpenProbe(directory, member)
+  if (needsProbe && probesByPeer.take(requester.peer, 1, nowMs).ok) {
     const readingMs = (1_000 * directory.unreadBytes(member)) / PROBE_READ_BYTES_PER_SECOND
     member.probedAtMs = nowMs
     member.probeEndsAtMs = nowMs + PROBE_TIMEOUT_MS + readingMs

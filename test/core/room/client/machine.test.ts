@@ -471,6 +471,11 @@ describe('the roster', () => {
     expect(scenario.after(1).sent('sweep')).toHaveLength(1)
   })
 
+  it('answers a probe without waiting for a timer, which may be throttled', () => {
+    const scenario = joined(1).says({ kind: 'pingWanted', withinMs: 0 })
+    expect(scenario.sent('sweep')).toHaveLength(1)
+  })
+
   it('lists only connected members in a room that is used just to find peers', () => {
     const scenario = new Scenario({ dropsLostMembers: true }).starts()
     scenario.welcomes(member(1), { ...member(2), connectedAtMs: 0 })

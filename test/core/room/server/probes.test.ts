@@ -1,8 +1,9 @@
 // Tests that a probe disconnects only a silent member, and that a hostile one cannot misuse it.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
+  PROBE_RATE,
   PROBE_READ_BYTES_PER_SECOND,
   PROBE_TIMEOUT_MS,
 } from '../../../../protocol/core/room/server/limits.ts'
@@ -101,6 +102,28 @@ it('ignores a probe from a member with another password', () => {
 
   expect(pingDelays(host)).toEqual([])
   expect(isHostHereAfter(2 * PROBE_TIMEOUT_MS)).toBe(true)
+})
+
+it('ignores a probe from a member without the right to send', () => {
+  const { room, host, probe, isHostHereAfter } = startGame()
+  vi.spyOn(room.host, 'maySend').mockReturnValue(false)
+
+  probe()
+
+  expect(pingDelays(host)).toEqual([])
+  expect(isHostHereAfter(2 * PROBE_TIMEOUT_MS)).toBe(true)
+})
+
+it('does not let one peer probe the whole room', () => {
+  const { room, player } = startGame()
+  const others = Array.from({ length: 12 }, () => new Person('other').joins(room))
+  room.passes(1)
+
+  for (const { address } of others) {
+    player.sends({ kind: 'probe', address })
+  }
+
+  expect(others.flatMap(pingDelays)).toHaveLength(PROBE_RATE.burst)
 })
 
 it('asks a sweeping member to ping when grace periods end, and otherwise not at all', () => {
