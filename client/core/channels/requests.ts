@@ -82,7 +82,7 @@ export class Requests {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
 
     const hint =
-      'Check that the peer listens on a channel with this name, or allow more time with `timeoutMs`.'
+      'The peer may be frozen or slow, or may not listen on this channel. `timeoutMs` sets the limit.'
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
       if (reason === 'timeout') {
         reject(new WaypostError(reason, `request: no answer within ${timeoutMs} ms`, { hint }))

@@ -143,7 +143,7 @@ export const CLIENT_LAYOUTS = {
   /** `hello` starts the newcomer's handshake with us. It is empty in large rooms. */
   joined: { member: rosterMember, hello: t.rest },
   left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
-  reconnecting: { address: t.u32, graceMs: t.u32 },
+  reconnecting: { address: t.u32 },
   /** A reconnecting member has a new socket. */
   returned: { member: rosterMember },
   /** After the room has restarted, a client names the members that have not returned yet. */

@@ -95,7 +95,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   }),
   joined: frame<'joined'>({ kind: kind('joined'), member, hello: bytes }),
   left: frame<'left'>({ kind: kind('left'), position: u32, address: u32, reason: oneOf(LEFT) }),
-  reconnecting: frame<'reconnecting'>({ kind: kind('reconnecting'), address: u32, graceMs: u32 }),
+  reconnecting: frame<'reconnecting'>({ kind: kind('reconnecting'), address: u32 }),
   returned: frame<'returned'>({ kind: kind('returned'), member }),
   awaiting: frame<'awaiting'>({
     kind: kind('awaiting'),

@@ -83,8 +83,7 @@ export class Leaves {
       accessFrame,
     })
 
-    const graceMs = Math.ceil(untilMs - nowMs)
-    this.#sendToAll(encode({ kind: 'reconnecting', address, graceMs }))
+    this.#sendToAll(encode({ kind: 'reconnecting', address }))
   }
 
   /**

@@ -457,7 +457,7 @@ describe('the roster', () => {
 
   it('keeps a reconnecting member until the room announces its leave', () => {
     const { address, session } = member(1)
-    const scenario = joined(1).says({ kind: 'reconnecting', address, graceMs: RECONNECT_GRACE_MS })
+    const scenario = joined(1).says({ kind: 'reconnecting', address })
     expect(scenario.after(HOUR_MS).here.size).toBe(1)
     expect(scenario.machine.canReach(toBase64url(session))).toBe(false)
     expect(scenario.says({ kind: 'left', position: 2, address, reason: 'timeout' }).here.size).toBe(
@@ -479,7 +479,7 @@ describe('the roster', () => {
   it('lists only connected members in a room that is used just to find peers', () => {
     const scenario = new Scenario({ dropsLostMembers: true }).starts()
     scenario.welcomes(member(1), { ...member(2), connectedAtMs: 0 })
-    scenario.says({ kind: 'reconnecting', address: member(1).address, graceMs: RECONNECT_GRACE_MS })
+    scenario.says({ kind: 'reconnecting', address: member(1).address })
     scenario.says({ kind: 'returned', member: member(2) })
     expect(scenario.events).toEqual(['arrived 1.1', 'entered', 'departed 1.1', 'arrived 2.1'])
   })
