@@ -129,14 +129,14 @@ export class OpenDocuments {
     this.#followChanges(access, document, entry)
 
     try {
+      if (this.host.self.isPersistent && !replica.storedCopy.isServerCopy) {
+        await document.files.start()
+      }
+
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
       replica.storedCopy.saveRole(document.role)
       replica.logSync.connect()
-
-      if (this.host.self.isPersistent && !replica.storedCopy.isServerCopy) {
-        await document.files.start()
-      }
 
       if (!canOpenOffline(replica.membership)) {
         await waitForAdmission(document, access, limits)
