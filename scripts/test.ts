@@ -1,8 +1,6 @@
-// `npm test` checks lint and types, and then runs one of the suites in test/suites.ts. Nothing is
-// retried. The summary contains the line `N passed, N failed`, which CI systems read.
+// `npm test` runs one of the suites in test/suites.ts, and meanwhile checks lint and types. Nothing
+// is retried. The summary contains the line `N passed, N failed`, which CI systems read.
 
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -19,6 +17,7 @@ import {
   failedFiles,
   failUndeclaredSkips,
 } from './test/results.ts'
+import { type Check, runCheck } from './test/run-check.ts'
 import { runVitest } from './test/run-vitest.ts'
 
 const USAGE = `npm test                   Lint, types, and a selection of tests for every feature
@@ -64,50 +63,41 @@ function findTestsAt(path: string): string[] {
   return files.length > 0 ? files : refuse(`There are no tests at ${path}.`)
 }
 
-function printStep(name: string, hasPassed: boolean, startedMs: number): void {
-  const duration = formatDuration(performance.now() - startedMs)
-  console.log(`${hasPassed ? 'ok  ' : 'FAIL'} ${name}, ${duration}`)
+function printStep(name: string, hasPassed: boolean): void {
+  console.log(`${hasPassed ? 'ok  ' : 'FAIL'} ${name}, ${formatDuration(performance.now())}`)
 }
 
-interface Check {
-  readonly script: 'lint' | 'typecheck'
-  readonly args: readonly string[]
-}
+function selectChecks(): Check[] {
+  if (paths.length > 0) {
+    return []
+  }
 
-/** Runs the check's npm script, and resolves to whether it has passed. */
-async function runCheck({ script, args }: Check): Promise<boolean> {
-  const startedMs = performance.now()
-  const options = { cwd: root, stdio: 'inherit' } as const
-  const child = spawn(process.execPath, [`scripts/${script}.ts`, ...args], options)
-  process.once('exit', () => child.kill())
-
-  const [status] = await once(child, 'close')
-  printStep(script, status === 0, startedMs)
-  return status === 0
-}
-
-/** Runs lint and the typecheck side by side, and ends the run if either fails. */
-async function runChecks(): Promise<void> {
-  const typecheckArgs = flags.all || flags.integration ? ['--all'] : []
-  const checks: Check[] = [{ script: 'typecheck', args: typecheckArgs }]
+  const typecheck: Check = {
+    script: 'typecheck',
+    args: flags.all || flags.integration ? ['--all'] : [],
+  }
 
   // CI runs the integration tests after `npm test`, which has already linted everything.
-  if (!flags.integration) {
-    checks.push({ script: 'lint', args: [] })
+  return flags.integration ? [typecheck] : [typecheck, { script: 'lint', args: [] }]
+}
+
+/** Resolves to the checks that have failed. */
+async function runChecks(progress: Progress): Promise<Check[]> {
+  const failed: Check[] = []
+
+  async function runAndReport(check: Check): Promise<void> {
+    const { hasPassed, output } = await runCheck(check)
+    progress.clear()
+    process.stdout.write(output)
+    printStep(check.script, hasPassed)
+
+    if (!hasPassed) {
+      failed.push(check)
+    }
   }
 
-  const hasPassed = await Promise.all(checks.map(runCheck))
-  const failed = checks.filter((_, index) => !hasPassed[index])
-  if (failed.length === 0) {
-    return
-  }
-
-  console.log(`\n0 passed, ${failed.length} failed`)
-  for (const { script, args } of failed) {
-    printRepeatCommand(`npm run ${script}`, args)
-  }
-
-  process.exit(1)
+  await Promise.all(selectChecks().map(runAndReport))
+  return failed
 }
 
 function printRepeatCommand(command: string, args: readonly string[]): void {
@@ -125,9 +115,7 @@ function printFailures({ file = 'Vitest', failures, output }: FileResult): void 
   }
 }
 
-async function runTests(files: readonly string[]): Promise<FileResult[]> {
-  const startedMs = performance.now()
-  const progress = new Progress(files.length)
+async function runTests(files: readonly string[], progress: Progress): Promise<FileResult[]> {
   const results: FileResult[] = []
 
   function onResult(reported: FileResult): void {
@@ -158,20 +146,24 @@ async function runTests(files: readonly string[]): Promise<FileResult[]> {
   }
 
   progress.clear()
-  printStep('tests', countTests(results).failed === 0, startedMs)
+  printStep('tests', countTests(results).failed === 0)
   return results
 }
 
-function printSummary(results: readonly FileResult[]): void {
+function printSummary(results: readonly FileResult[], failedChecks: readonly Check[]): void {
   const { passed, failed } = countTests(results)
   const lines = [
     ...describeSkips(results),
     ...describeFailures(results),
     `The run took ${formatDuration(performance.now())}, and its log is ${LOG}.`,
-    `${passed} passed, ${failed} failed`,
+    `${passed} passed, ${failed + failedChecks.length} failed`,
   ]
 
   console.log(`\n${lines.join('\n')}`)
+
+  for (const { script, args } of failedChecks) {
+    printRepeatCommand(`npm run ${script}`, args)
+  }
 
   if (failed > 0) {
     const sameFlags = process.argv.slice(2).filter((word) => word.startsWith('--'))
@@ -192,13 +184,10 @@ const files = selectFiles()
 const hint = flags.all || paths.length > 0 ? '' : ' `npm test -- --all` runs them all.'
 console.log(`Running ${files.length} of ${SUITES.all.length} test files.${hint}`)
 
-if (paths.length === 0) {
-  await runChecks()
-}
-
 mkdirSync(dist, { recursive: true })
-const results = await runTests(files)
+const progress = new Progress(files.length)
+const [results, failedChecks] = await Promise.all([runTests(files, progress), runChecks(progress)])
 writeFileSync(join(dist, 'test-report.json'), JSON.stringify(results, undefined, 2))
 
-printSummary(results)
-process.exitCode = countTests(results).failed > 0 ? 1 : 0
+printSummary(results, failedChecks)
+process.exitCode = countTests(results).failed + failedChecks.length > 0 ? 1 : 0

@@ -16,15 +16,18 @@ const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const EXPENSIVE = [
   'compat/y-websocket/memory',
+  'compute/averaging.sim',
   'connections/limits.sim',
-  'core/load-balancing/strategies.sim',
+  'core/{load-balancing/strategies,room/host}.sim',
+  'dag/dag.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
   'documents/{history-files,identity-replacement,interruptions,life-cycle}.sim',
+  'documents/{mail-history,offline-attachments}.sim',
   'mail/delivery/{bursts,outcomes}.sim',
   'private/attacks.sim',
   'project/{access/removed-device,features/devices,features/recipients}.sim',
   'project/{cli/cli,cli/vars,docs/docs-code}',
-  'sim/clients/{crowded-room,year/year}.sim',
+  'sim/clients/{crowded-room,link-lifetime,year/year}.sim',
   'topics/simulation/topics.sim',
   'users/verification.sim',
 ]
@@ -47,8 +50,7 @@ const STANDARD = [
 
   // Stored data must not be lost, repeated or forged.
   'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
-  'mail/delivery/guarantees.client',
-  'documents/{documents,recovery}.client',
+  'documents/recovery.client',
   'dht/{http,shard-store}.edge',
   'dht/{block-server,block-store}.client',
 
@@ -64,7 +66,7 @@ const STANDARD = [
   'peer-exchange/attacks.client',
   'private/private.edge',
   'react/server.client',
-  'topics/{relay.edge,topics.client}',
+  'topics/relay.edge',
 
   // What only a browser can show.
   'core/webrtc/connection.browser',
@@ -78,10 +80,11 @@ const INTEGRATION = [
   'compat/parties/parties.client',
   'core/streams/streams.client',
   'dag/dag.client',
+  'topics/topics.client',
 
   // The way from a clone or the package to a running app.
   'project/cli/{start.faults,wrangler-deploy.client}',
-  'project/cli/{deploy,serve}.build',
+  'project/cli/serve.build',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 
@@ -101,7 +104,8 @@ const INTEGRATION = [
   'core/failover/failover.client',
   'dht/{balancer,content,dht}.client',
   'dht/mesh/departure.client',
-  'mail/delivery/{ageing,mail,processes}.client',
+  'documents/documents.client',
+  'mail/delivery/{ageing,guarantees,mail,processes}.client',
   'mail/{attacks/false-answers,devices/devices}.client',
   '{faults/short,mail/faults/mailbox}.faults',
 
@@ -109,8 +113,7 @@ const INTEGRATION = [
   'core/identity/storage.browser',
   'core/page/page-size.browser',
   'core/webrtc/{relay,turn}.browser',
-  'dashboard/playground.browser',
-  'documents/{documents,storage-first}.browser',
+  'documents/documents.browser',
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',
