@@ -15,20 +15,25 @@ const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const EXPENSIVE = [
+  'agreement/proofs',
   'compat/y-websocket/memory',
   'compute/averaging.sim',
-  'connections/limits.sim',
-  'core/{load-balancing/strategies,room/host}.sim',
+  'connections/{limits.sim,topology}',
+  'core/{link/encryption,load-balancing/strategies}.sim',
+  'core/room/{client/send-queue,host.sim,server/churn.sim,server/invariants}',
+  'core/streams/schedules',
   'dag/dag.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
-  'documents/{history-files,identity-replacement,interruptions,life-cycle}.sim',
-  'documents/{mail-history,offline-attachments}.sim',
-  'mail/delivery/{bursts,outcomes}.sim',
-  'private/attacks.sim',
+  'documents/{checkpoints,hostile-members,offline-attachments,presence}.sim',
+  'documents/{history-files,history-schema,mail-history}.sim',
+  'documents/{identity-replacement,interruptions,life-cycle}.sim',
+  'mail/delivery/{bursts,outcomes,refused-puts}.sim',
+  'private/{attacks,routes}.sim',
   'project/{access/removed-device,features/devices,features/recipients}.sim',
-  'project/{cli/cli,cli/vars,docs/docs-code}',
+  'project/{cli/cli,cli/vars,docs/docs-code,repository/package-folders}',
+  'server/large-log',
   'sim/clients/{crowded-room,link-lifetime,year/year}.sim',
-  'topics/simulation/topics.sim',
+  'topics/{simulation/losses.sim,simulation/topics.sim,unreliable-traffic}',
   'users/verification.sim',
 ]
 
@@ -45,7 +50,7 @@ const STANDARD = [
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
   'core/edge-connection/transport.client',
-  'core/api/{forgery,rooms}.client',
+  'core/api/forgery.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
