@@ -7,6 +7,7 @@ export { getClient } from '../../../../client/core/client.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
 export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
+export { BlockFetcher } from '../../../../client/dht/block-fetcher.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
 export { syncClosedDocuments } from '../../../../client/documents/closed-documents.ts'
 export {
