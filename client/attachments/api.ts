@@ -75,9 +75,9 @@ export interface Attachments {
    * Downloads, verifies and decrypts an attachment. The file is safe to put into an object URL: a
    * type that could run scripts, such as HTML or SVG, becomes `application/octet-stream`.
    *
-   * @throws {WaypostError} `not-found` if it has expired or was deleted, `damaged` if the reference
-   * or a chunk is invalid, `too-large` above `maxBytes`, or `not-allowed` if the token may not open
-   * its document.
+   * @throws {WaypostError} `not-found` if it has expired or was deleted, `not-uploaded` if it still
+   * waits on the device that attached it, `damaged` if the reference or a chunk is invalid,
+   * `too-large` above `maxBytes`, or `not-allowed` if the token may not open its document.
    * @example
    * const photo = await attachments.upload(waypost, new File(['a photo'], 'photo.jpg'))
    * const file = await attachments.download(waypost, photo)

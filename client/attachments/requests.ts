@@ -272,8 +272,9 @@ function parseRefusal(host: FeatureHost, { status, body }: Answer) {
   const text = new TextDecoder().decode(body)
   const { code, message = '', retryAfterMs } = parseEdgeError(parseJsonFields(text))
 
-  // The edge's message for these two already tells the user what to do.
-  const hasOwnAdvice = code === 'not-found' || (code === 'quota' && status === 409)
+  // The edge's message for these already tells the user what to do.
+  const hasOwnAdvice =
+    code === 'not-found' || code === 'not-uploaded' || (code === 'quota' && status === 409)
   const error = hasOwnAdvice
     ? refusalError(code, message)
     : responseError(getAttachmentEdge(host).url, status, text)

@@ -115,8 +115,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * When it resolves, the edge has the whole file or, if the edge was out of reach, this device has
    * stored it. A stored file is uploaded later like an edit, even after a reload, and `sync()`
    * waits for that. Until then `saved` is not `edge`, and only this device can download it: others
-   * get `not-found`. If the edge refuses it, it stays on the device and is tried again, and the
-   * document's `error` has the cause and the file's `attachmentId`.
+   * get `not-uploaded`. If the edge refuses it or the upload keeps failing, it stays on the device
+   * and is tried again, and the document's `error` has the cause and the file's `attachmentId`.
    *
    * You can also pass an existing attachment, which needs the edge:
    * - One of this document's is brought back after `detach()`.

@@ -13,9 +13,11 @@ export interface AttachmentStatus {
   readonly progress: number
   /** True while the file has not arrived, and the client is not connected to the edge. */
   readonly isWaitingForEdge: boolean
+  /** True while the device that attached the file has not uploaded it. The hook keeps looking. */
+  readonly isWaitingForUpload: boolean
   /**
-   * Why the download has failed. An outage is not a failure, and only pauses the download. After
-   * `not-found`, the hook keeps looking for a document's file, which may not be uploaded yet.
+   * Why the download has failed. Waiting for the edge or for the upload is not a failure. After
+   * `not-found`, the hook keeps looking for a document's file, because `detach()` can be undone.
    */
   readonly error: HookError | undefined
   /** Starts the download again. */
@@ -85,8 +87,10 @@ export function useAttachment(
     }
   }, [mustRetry, retry])
 
-  const error = isWaitingForEdge ? undefined : (failure?.error ?? clientError)
-  const status = { isWaitingForEdge, error, retry }
+  const isWaitingForUpload = failure?.error.code === 'not-uploaded'
+  const isWaiting = isWaitingForEdge || isWaitingForUpload
+  const error = isWaiting ? undefined : (failure?.error ?? clientError)
+  const status = { isWaitingForEdge, isWaitingForUpload, error, retry }
   if (download.kind === 'done') {
     return [download.url, { ...status, progress: 1 }]
   }
@@ -135,8 +139,8 @@ function useDownload(
         (error) => {
           show({ kind: 'failed', error, location })
 
-          // A file that was attached offline reaches the edge later than its reference.
-          const mayArriveLater = error.code === 'not-found' && attachment.document !== undefined
+          const mayBeRestored = error.code === 'not-found' && attachment.document !== undefined
+          const mayArriveLater = error.code === 'not-uploaded' || mayBeRestored
           if (mayArriveLater && !signal.aborted) {
             const nextDelayMs = Math.min(2 * retryDelayMs, MISSING_RETRY_MAX_MS)
             timer = setTimeout(() => start(nextDelayMs), retryDelayMs)

@@ -9,6 +9,11 @@ import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 
 const PREFIX = 'attachment/'
+/**
+ * An attachment that leaves the list is remembered under this prefix, for as long as the document
+ * lives. Once it is erased, it would otherwise look like a file that has yet to be uploaded.
+ */
+const FORMER_PREFIX = 'former-attachment/'
 /** Attachments that one alarm deletes, which keeps it within the Free plan's 50 subrequests. */
 const DELETE_BATCH = 40
 
@@ -28,6 +33,12 @@ export class AttachmentList {
 
   get isEmpty(): boolean {
     return this.#firstIds(1).length === 0
+  }
+
+  /** True if the attachment is listed, or has been detached or deleted. */
+  knows(id: string): boolean {
+    const { kv } = this.#ctx.storage
+    return kv.get(PREFIX + id) !== undefined || kv.get(FORMER_PREFIX + id) !== undefined
   }
 
   /**
@@ -58,19 +69,32 @@ export class AttachmentList {
   detach(id: string): Promise<void> {
     return this.#changes.run(async () => {
       await this.#attachment(id).hideAndExpire(UNDELETE_PERIOD_MS)
-      this.#ctx.storage.kv.delete(PREFIX + id)
+      this.#unlist(id)
     })
   }
 
   async delete(id: string): Promise<void> {
     await this.#attachment(id).delete()
-    this.#ctx.storage.kv.delete(PREFIX + id)
+
+    if (this.knows(id)) {
+      this.#unlist(id)
+    }
   }
 
   /** Deletes some of the attachments. Call it again until the list is empty. */
   async deleteBatch(): Promise<void> {
     for (const id of this.#firstIds(DELETE_BATCH)) {
-      await this.delete(id)
+      await this.#attachment(id).delete()
+      this.#ctx.storage.kv.delete(PREFIX + id)
+    }
+  }
+
+  #unlist(id: string): void {
+    const { kv } = this.#ctx.storage
+    kv.delete(PREFIX + id)
+
+    if (kv.get(FORMER_PREFIX + id) === undefined) {
+      kv.put(FORMER_PREFIX + id, true)
     }
   }
 

@@ -267,6 +267,15 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return roster.version > 0 && !roster.isDeleted
   }
 
+  /** An attachment is `known` once it has been adopted or detached, even if it is gone by now. */
+  attachmentStatus(id: string): 'known' | 'unknown' | 'no-document' {
+    if (!this.exists()) {
+      return 'no-document'
+    }
+
+    return this.#attachments.knows(id) ? 'known' : 'unknown'
+  }
+
   isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
     const caller = {
       peerId: () => peer,

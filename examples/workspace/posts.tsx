@@ -17,7 +17,8 @@ export interface Message {
 
 /** Downloads and decrypts a photo. An `Attachment` is only a small reference to it. */
 export function Photo({ waypost, photo }: { waypost: Waypost | undefined; photo: Attachment }) {
-  const [url, { progress, isWaitingForEdge, error, retry }] = useAttachment(waypost, photo)
+  const [url, status] = useAttachment(waypost, photo)
+  const { progress, isWaitingForEdge, isWaitingForUpload, error, retry } = status
 
   if (error) {
     return (
@@ -31,6 +32,10 @@ export function Photo({ waypost, photo }: { waypost: Waypost | undefined; photo:
 
   if (isWaitingForEdge) {
     return <small>This photo will appear when you are online.</small>
+  }
+
+  if (isWaitingForUpload) {
+    return <small>This photo will appear when its sender has uploaded it.</small>
   }
 
   if (url === undefined) {

@@ -75,10 +75,7 @@ it('keeps a file through a crash, uploads it later, and then releases it', async
   expect(ada.board.saved).toBe('device')
   expect(await ada.tab.run(() => ada.board.attach(photo))).toEqual(photo)
   await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow('1 attached file')
-  await expect(bob.download(photo)).rejects.toMatchObject({
-    code: 'not-found',
-    message: expect.stringContaining('not been uploaded yet'),
-  })
+  expect(await errorCode(bob.download(photo))).toBe('not-uploaded')
 
   ada.device.crash()
   const [first, second] = [await open('ada'), await open('ada')]
@@ -90,6 +87,17 @@ it('keeps a file through a crash, uploads it later, and then releases it', async
   expect(await bob.download(photo)).toMatchObject({ size: 600_000 })
   expect(await first.countStoredChunks()).toBe(0)
   await first.tab.run((waypost) => waypost.signOut())
+})
+
+it('does not mistake a detached file for one that is on its way, even once it is erased', async () => {
+  const ada = await open('ada')
+  const photo = await ada.attach()
+  await ada.tab.run(() => ada.board.detach(photo))
+  expect(await errorCode(ada.download(photo))).toBe('not-found')
+
+  await ada.tab.close()
+  await team.advance(8 * DAY)
+  expect(await errorCode((await open('ada')).download(photo))).toBe('not-found')
 })
 
 it('makes `sync()` wait for the file of a document that was created offline', async () => {

@@ -207,9 +207,11 @@ function Messenger({ edge, name = '' }: Props) {
 
 /** `name` is the attachment as JSON, so each render passes a new object to the hook. */
 function Photo({ edge, name = 'null' }: Props) {
-  const [url, { progress, error }] = hooks.useAttachment(clientFor(edge), JSON.parse(name))
+  const [url, status] = hooks.useAttachment(clientFor(edge), JSON.parse(name))
+  const { progress, isWaitingForUpload, error } = status
+  const outcome = error?.code ?? (isWaitingForUpload ? 'waiting' : undefined)
   Object.assign(globalThis, url && { photoUrl: url })
-  return button(`${url?.slice(0, 5)} ${progress} ${error?.code}`, () => {})
+  return button(`${url?.slice(0, 5)} ${progress} ${outcome}`, () => {})
 }
 
 const COMPONENTS = {

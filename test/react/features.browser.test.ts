@@ -95,6 +95,9 @@ describe('a component', () => {
     const photo = await album.attach(new Blob(['a photo']))
     await album.detach(photo)
 
+    await render('Photo', JSON.stringify({ ...photo, id: 'A'.repeat(22), type: 'image/png' }))
+    await shows('undefined 0 waiting')
+
     await render('Photo', JSON.stringify(photo))
     await shows('undefined 0 not-found')
 

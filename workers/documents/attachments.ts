@@ -48,6 +48,9 @@ const dryRun = s.described(
  */
 const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
+/** What it costs to remember that a file was detached before its upload, which would have paid. */
+const EARLY_DETACH_COST = { rows: 2, bytes: 0, retentionDays: 0 }
+
 export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
   /** Takes the description of a route for plain attachments, and adds the document's parameters. */
   const inDocument = <Base extends Required<Pick<Route, 'path' | 'query'>>>(base: Base) => ({
@@ -72,6 +75,7 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
     'GET /v1/documents/:id/attachments/:attachment/:index': {
       ...inDocument(chunkDownload),
       summary: "Download a chunk of a document's attachment",
+      errors: { 404: ['not-found', 'not-uploaded'] },
       handler: downloadChunk,
     },
     'PUT /v1/documents/:id/attachments/:attachment': {
@@ -117,14 +121,23 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
 }
 
 async function downloadChunk(c: EdgeContext): Promise<Response> {
-  if (await getRequestedLog(c).exists()) {
-    const problem = 'the attachment has not been uploaded yet, or was detached'
-    const advice = 'try again when the device that attached it has been online'
-    return readChunk(c, requestedAttachment(c), `${problem}; ${advice}`)
-  }
+  switch (await getRequestedLog(c).attachmentStatus(attachmentId(c))) {
+    case 'known': {
+      const advice = 'a writer can bring a detached one back for a week, with `attach()`'
+      const whyMissing = `the attachment was detached or deleted; ${advice}`
+      return readChunk(c, requestedAttachment(c), whyMissing)
+    }
 
-  const advice = 'its attachments are gone too, unless the deletion is undone'
-  return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
+    case 'unknown': {
+      const advice = 'try again when the device that attached it has been online'
+      return refuse(c, 404, 'not-uploaded', `the attachment has not been uploaded yet; ${advice}`)
+    }
+
+    case 'no-document': {
+      const advice = 'its attachments are gone too, unless the deletion is undone'
+      return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
+    }
+  }
 }
 
 async function restoreAttachment(c: EdgeContext): Promise<Response> {
@@ -145,12 +158,17 @@ async function restoreAttachment(c: EdgeContext): Promise<Response> {
 }
 
 async function detachAttachment(c: EdgeContext): Promise<Response> {
-  const refusal = await refuseUnlessWriter(c, getRequestedLog(c))
+  const log = getRequestedLog(c)
+  const refusal = await refuseUnlessWriter(c, log)
   if (refusal !== undefined) {
     return refusal
   }
 
-  await getRequestedLog(c).detachAttachment(attachmentId(c))
+  if ((await log.attachmentStatus(attachmentId(c))) !== 'known') {
+    await pay(c, EARLY_DETACH_COST)
+  }
+
+  await log.detachAttachment(attachmentId(c))
   return c.body(null, 204)
 }
 

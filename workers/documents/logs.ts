@@ -14,9 +14,8 @@ import * as s from '../core/schema.ts'
 
 /** The methods of durable-objects/documents/document-log.ts that the routes call. */
 export interface LogStub extends RoomStub {
-  /** False if the document was never created, or is deleted. */
-  exists(): Promise<boolean>
   isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean>
+  attachmentStatus(id: string): Promise<'known' | 'unknown' | 'no-document'>
   adoptAttachment(id: string): Promise<boolean>
   detachAttachment(id: string): Promise<void>
   deleteAttachment(id: string): Promise<void>

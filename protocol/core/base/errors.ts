@@ -52,6 +52,7 @@ type FeatureCode =
   | 'checkpoint-mismatch'
   | 'mailbox-full'
   | 'not-found'
+  | 'not-uploaded'
   | 'unsent-work'
 
 /** Codes for problems with an identity or a user. These errors bring their own hints too. */
