@@ -5,7 +5,6 @@
 // but the user may have signed in since.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import {
   type CallOptions,
@@ -108,9 +107,7 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
 
   // A closed room has forgotten its password, so we would open another document.
   const { waypost, name, password } = getApplicationRoom(room, 'openDocument')
-  if (room.state === 'closed') {
-    throw new WaypostError('closed', `the room '${name}' is closed`)
-  }
+  room.signal.throwIfAborted()
 
   const roomOptions = password === undefined ? options : { ...options, password }
   return openDocument(waypost, { room: name }, roomOptions, room)

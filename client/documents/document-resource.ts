@@ -10,7 +10,7 @@
 
 import type { Resource } from '../core/index.ts'
 import type { DocumentEvents } from './api.ts'
-import { reportUncaught } from './problems.ts'
+import { lostEditError, reportUncaught } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 /** The document that most recently used each Y.Doc, which the application may reuse. */
@@ -80,7 +80,7 @@ function reportNextEdit(resource: Resource<DocumentEvents>, document: SyncedDocu
 
     // The edit is not lost if the application has reopened the document with this Y.Doc.
     if (documentsByDoc.get(doc) === document) {
-      reportUncaught(resource.closedError())
+      reportUncaught(lostEditError(resource.error))
     }
   })
 }

@@ -15,7 +15,7 @@ import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { createDocumentApi, DOCUMENT_EVENTS, type DocumentSource } from './document-api.ts'
 import type { EarlyDocument } from './early-document.ts'
 import type { DocumentPresence } from './presence.ts'
-import { reportUncaught } from './problems.ts'
+import { lostEditError, reportUncaught } from './problems.ts'
 import type { OpenedDocument, SyncEngine } from './sync-engine.ts'
 
 function otherDocumentError(): WaypostError {
@@ -157,7 +157,7 @@ export class EarlyHandle implements DocumentSource {
     if (local && !this.#hasLostEdit) {
       this.#hasLostEdit = true
       this.#reportStatus()
-      reportUncaught(this.#stateAndEvents.closedError())
+      reportUncaught(lostEditError(this.#stateAndEvents.error))
     }
   }
 

@@ -90,3 +90,9 @@ export function unsavedEditsError(cause: unknown): WaypostError {
     hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
   })
 }
+
+/** The error for an edit after the document has closed. `cause` is why, if it closed by itself. */
+export function lostEditError(cause: WaypostError | undefined): WaypostError {
+  const problem = 'an edit was not saved, because its document is closed'
+  return new WaypostError('closed', problem, { cause })
+}

@@ -44,10 +44,7 @@ it('a document reports a refusal from token() once, and only retries when it is 
     code: 'not-allowed',
     message: expect.stringContaining('403'),
   })
-  await expect(document.members.invite('read')).rejects.toMatchObject({
-    code: 'closed',
-    cause: document.error,
-  })
+  await expect(document.members.invite('read')).rejects.toBe(document.error)
   expect(endpoint.requests).toBe(1)
 
   // A document has a token of its own, so the client's other requests ask once more.

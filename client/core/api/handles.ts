@@ -63,8 +63,8 @@ export interface HandleEvents {
  * what was added through this handle, and gives its pending calls a second to finish. Closing the
  * last handle leaves the room, topic or document.
  *
- * Every action on a closed handle fails with `closed`. Reading it and adding listeners stay
- * harmless.
+ * Every action on a closed handle fails with its `error`, or with `closed` if it has none. Reading
+ * it and adding listeners stay harmless.
  */
 export interface Handle extends Closable {
   /** The state of the handle's connection to the edge. */

@@ -93,8 +93,11 @@ export class SharedResource<Events extends HandleEvents> {
     return this.whenReleased
   }
 
-  closedError(cause = this.error): WaypostError {
-    return new WaypostError('closed', `${this.title} is closed`, { cause, hint: 'Open it again.' })
+  /** What calls fail with after closing. It is `closed` only if no failure is to blame. */
+  closedError(failure = this.error): WaypostError {
+    return (
+      failure ?? new WaypostError('closed', `${this.title} is closed`, { hint: 'Open it again.' })
+    )
   }
 }
 
@@ -102,7 +105,7 @@ export class SharedResource<Events extends HandleEvents> {
 export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   readonly listeners: Listeners<Events>
   readonly #closing = new AbortController()
-  /** Aborted when the handle closes. Its reason is the `closed` error that further calls throw. */
+  /** Aborted when the handle closes. Its reason is the error that further calls throw. */
   readonly signal = this.#closing.signal
   /**
    * Called shortly after a listener has been added. Whoever creates the handle may replace this, to
@@ -147,8 +150,8 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Runs one call of the application, which `what` names in error messages. It rejects with
-   * `closed` if the handle is closed. If the handle closes while the call runs, the call gets
+   * Runs one call of the application, which `what` names in error messages. It rejects if
+   * the handle is closed. If the handle closes while the call runs, the call gets
    * another second. After that, we abort the signal in the options that `work` has received.
    *
    * @example
@@ -171,8 +174,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     try {
       return await result
     } catch (error) {
-      // If closing the handle has aborted the call, report `closed` rather than `aborted`.
-      throw call.signal.reason ?? error
+      // If closing the handle has ended the call, report why the handle has closed.
+      const hasFoundClosed = this.signal.aborted && (error as WaypostError)?.code === 'closed'
+      throw hasFoundClosed || call.signal.aborted ? this.signal.reason : error
     } finally {
       this.#pending.delete(call)
     }

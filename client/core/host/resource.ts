@@ -65,7 +65,7 @@ export class Resource<Events extends HandleEvents> extends SharedResource<Events
   }
 
   async #release(error: WaypostError | undefined, onReleased: () => void): Promise<void> {
-    this.#closing.abort(error ?? this.closedError())
+    this.#closing.abort(this.closedError(error))
 
     try {
       await this.onEnd?.(error)

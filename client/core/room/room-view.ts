@@ -185,7 +185,7 @@ export class RoomView implements ApplicationView {
     this.self.markPresenceUnsent() // The members may have seen us leave.
 
     if (state === 'closed') {
-      this.#onClosed(error ?? this.shared.closedError())
+      this.#onClosed(this.shared.closedError(error))
     } else if (state === 'connected') {
       this.#onConnected()
     } else {

@@ -298,10 +298,7 @@ describe('handles on a document', () => {
     await ada.members.remove(waypost.id)
     await expect.poll(() => listener.mock.lastCall).toMatchObject(['closed', { code: 'removed' }])
     expect(bob.members.list().map(({ id }) => id)).not.toContain(waypost.id)
-    await expect(bob.members.invite('read')).rejects.toMatchObject({
-      code: 'closed',
-      cause: bob.error,
-    })
+    await expect(bob.members.invite('read')).rejects.toBe(bob.error)
     const again = await openDocument(waypost, await ada.members.invite('write'))
     await expect.poll(() => [again.state, again.role]).toEqual(['connected', 'write'])
   })
