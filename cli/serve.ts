@@ -68,7 +68,7 @@ export async function serve(project: Project, folder: string | undefined, option
 
   // A server goes on when the script that started it ends. It also ignores a second signal, because
   // exiting at once would leave workerd behind.
-  const stopped = stopSignal({ outlivesParent: true, ignoresRepeats: true })
+  const stopped = stopSignal({ ignoresRepeats: true })
   const { workerd, workerdPort } = await startWorkerd(wranglerFolder, config, data, options)
   const front = new FrontServer(workerdPort, proxy)
   const port = await listenInFrontOf(workerd, front, listen)

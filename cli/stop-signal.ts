@@ -3,24 +3,18 @@
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 interface StopOptions {
-  /**
-   * Lets the command outlive the script that started it, as a server should. npm is an exception,
-   * because it exits on SIGTERM without passing it on.
-   */
-  readonly outlivesParent?: boolean
   /** Without this, a second signal of the same kind ends the process at once. */
   readonly ignoresRepeats?: boolean
 }
 
-/** Resolves when the process is told to stop, or when its parent exits. */
-export function stopSignal({ outlivesParent, ignoresRepeats }: StopOptions = {}): Promise<void> {
+/** Resolves when the process is told to stop, or when npm, having started it, exits. */
+export function stopSignal({ ignoresRepeats }: StopOptions = {}): Promise<void> {
   return new Promise((resolve) => {
-    const isRunByNpm = process.env.npm_command !== undefined
-    const stopWatchingParent = !outlivesParent || isRunByNpm ? onParentExit(resolve) : undefined
+    const stopWatchingParent = onNpmExit(resolve)
 
     // Ctrl-C often ends the parent too, which is then not the reason for stopping.
     const onSignal = () => {
-      stopWatchingParent?.()
+      stopWatchingParent()
       resolve()
     }
 
@@ -38,10 +32,15 @@ const PARENT_CHECK_MS = 250
 
 /**
  * npm does not forward SIGTERM to the command that it runs, so a long-running command also has to
- * watch its parent process. The listener must stop the command. Returns a function that ends the
- * watch.
+ * watch its parent process. Without npm, it outlives its parent like any server, for example under
+ * `nohup`. The listener must stop the command. Returns a function that ends the watch.
  */
-export function onParentExit(listener: () => void): () => void {
+export function onNpmExit(listener: () => void): () => void {
+  const isRunByNpm = process.env.npm_command !== undefined
+  if (!isRunByNpm) {
+    return () => {}
+  }
+
   const parent = process.ppid
   const timer = setInterval(() => {
     if (process.ppid === parent) {

@@ -19,7 +19,7 @@ import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { onParentExit } from './stop-signal.ts'
+import { onNpmExit } from './stop-signal.ts'
 
 /** The folder in which Waypost itself is installed. */
 export const WAYPOST_FOLDER = dirname(
@@ -127,7 +127,7 @@ export function runOnRecentNode(): Promise<number> {
     process.on(signal, () => child.kill(signal))
   }
 
-  onParentExit(() => child.kill())
+  onNpmExit(() => child.kill())
   return new Promise((resolve, reject) => {
     child.once('exit', (code) => resolve(code ?? 1))
     child.once('error', ({ message }) => {

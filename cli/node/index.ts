@@ -35,7 +35,7 @@ export async function peer(edges: readonly string[], flags: Flags): Promise<void
     throw usageError('The URL of the edge is missing, such as http://localhost:8787')
   }
 
-  const stopped = stopSignal({ outlivesParent: true })
+  const stopped = stopSignal()
   const runningPeer = await startPeer(edges, await toPeerOptions(flags)).catch((error) => {
     throw explainStartError(error)
   })

@@ -1,4 +1,4 @@
-// Tests that a long-running command explains why it stops when nobody has asked it to.
+// Tests what a long-running command does when the process that started it ends.
 
 import { spawn } from 'node:child_process'
 import { text } from 'node:stream/consumers'
@@ -6,23 +6,30 @@ import { expect, it } from 'vitest'
 
 const MODULE_URL = new URL('../../../cli/stop-signal.ts', import.meta.url).href
 
-/** It tells its parent when it is ready, and gives up after ten seconds. */
+/** It tells its parent when it is ready, and ends by itself a second after it was orphaned. */
 const COMMAND = `
   const { stopSignal } = await import(${JSON.stringify(MODULE_URL)})
-  const timer = setTimeout(() => {}, 10_000)
-  stopSignal().then(() => clearTimeout(timer))
+  process.stdin.resume().on('end', () => setTimeout(() => console.error('still running'), 1_000))
+  stopSignal().then(() => process.exit())
   console.log('ready')
 `
 
 const PARENT = `
   const flags = ['--input-type=module', '--eval', ${JSON.stringify(COMMAND)}]
-  const stdio = ['ignore', 'pipe', 'inherit']
+  const stdio = ['pipe', 'pipe', 'inherit']
   const command = require('node:child_process').spawn(process.execPath, flags, { stdio })
   command.stdout.once('data', () => process.exit())
 `
 
-it('says that it stops because its parent has ended', async () => {
-  const parent = spawn(process.execPath, ['--eval', PARENT])
+function runOrphan(env: NodeJS.ProcessEnv): Promise<string> {
+  return text(spawn(process.execPath, ['--eval', PARENT], { env }).stderr)
+}
 
-  expect(await text(parent.stderr)).toContain('the process that started this command has ended')
+it.concurrent('stops with npm, and says why', async () => {
+  const output = await runOrphan({ npm_command: 'exec' })
+  expect(output).toContain('the process that started this command has ended')
+})
+
+it.concurrent('outlives any other parent, such as a script that has used `nohup`', async () => {
+  expect(await runOrphan({})).toContain('still running')
 })
