@@ -49,7 +49,7 @@ interface ConnectionCallbacks {
   onPeerBanned(peer: Uint8Array): void
   /** Called when a renewal has changed the member's claims or its rights. */
   onAccessChanged(connection: Connection, lease: Lease): void
-  /** Called once a user's revoked sockets have been closed, even if there were none. */
+  /** Called when a user is revoked, and again once their revoked sockets have been closed. */
   onRevoked(user: RevokedUser): void
 }
 

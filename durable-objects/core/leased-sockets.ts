@@ -26,7 +26,7 @@ export interface LeaseOptions<State> extends Omit<SocketOptions<State>, 'store'>
   onRenewed?(socket: WebSocket): void
   /** Called when a renewal has changed the socket's claims or its rights. */
   onAccessChanged?(state: State, lease: Lease): void
-  /** Called once a user's revoked sockets have been closed, even if there were none. */
+  /** Called when a user is revoked, and again once their revoked sockets have been closed. */
   onRevoked?(user: RevokedUser): void
 }
 
@@ -232,9 +232,11 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.closeExpired()
     this.#grants.noteRevocation(revoked.userId)
 
+    // Those of the user's clients that have no socket cannot renew, so we do not wait for them.
+    this.#options.onRevoked?.(revoked)
+
     const sockets = this.#findSocketsOf(revoked.userId)
     if (sockets.length === 0) {
-      this.#options.onRevoked?.(revoked)
       return false
     }
 

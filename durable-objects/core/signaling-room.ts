@@ -65,7 +65,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease) => this.#rights.announceChange(connection, lease),
-      // The user's sockets have been dealt with. This bans its members that have none right now.
+      // The user's sockets are checked separately. This bans its members that have none right now.
       onRevoked: (user) => this.#rights.banAbsentDevices(user),
     })
 

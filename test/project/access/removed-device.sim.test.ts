@@ -93,6 +93,21 @@ it.each(['before', 'after'])(
   },
 )
 
+it("removes a revoked user's reconnecting member at once, even if the user has a socket", async () => {
+  const hall = await join(await team.device('cy').open())
+  await join(laptop)
+  await join(thief)
+  const phoneId = await thief.run((waypost) => team.sdk.getUsers(waypost).deviceId())
+  const states = () => hall.peers.map(({ state }) => state)
+
+  thief.device.goOffline()
+  await team.until(() => states().includes('reconnecting'))
+  await laptop.run((waypost) => team.sdk.removeDevice(waypost, phoneId))
+  await team.advance(SECOND)
+
+  expect(states()).toEqual(['connected'])
+})
+
 it('closes a socket that a Worker with an outdated cache has admitted', async () => {
   const hall = await join(bob)
   await join(thief, 'warms the cache')
