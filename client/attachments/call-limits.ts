@@ -2,18 +2,23 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { type FeatureHost, within } from '../core/index.ts'
+import { type FeatureHost, nowMs, within } from '../core/index.ts'
 import type { AttachmentCallOptions } from './api.ts'
-import { getAttachmentEdge, lastSuccessAtMs } from './requests.ts'
+import { getAttachmentEdge, lastProgressAtMs, lastSuccessAtMs } from './requests.ts'
+
+interface Limits extends AttachmentCallOptions {
+  /** True if the caller would rather queue its file than wait for a chunk on a slow link. */
+  readonly canQueue?: boolean
+}
 
 /**
  * Runs `work` until the caller's timeout or signal ends it. Without a `timeoutMs`, it fails only
- * once no request of this client has succeeded for a while.
+ * once no request of this client has made progress for a while.
  */
 export function withinLimits<Result>(
   host: FeatureHost,
   callName: string,
-  { timeoutMs, signal }: AttachmentCallOptions,
+  { timeoutMs, signal, canQueue }: Limits,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
   const timeoutError = () => {
@@ -27,7 +32,10 @@ export function withinLimits<Result>(
     return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
   }
 
-  const progressAtMs = () => lastSuccessAtMs(host)
+  const startedAtMs = nowMs()
+  const progressAtMs = () =>
+    canQueue ? lastSuccessAtMs(host) : lastProgressAtMs(host, startedAtMs)
+
   return within(
     callName,
     { timeoutMs, signal, closed: host.signal, progressAtMs, timeoutError },

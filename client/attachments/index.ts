@@ -92,7 +92,7 @@ export async function attachFile(
   const startedAtMs = nowMs()
 
   try {
-    return await withinLimits(host, 'attach', options, (signal) =>
+    return await withinLimits(host, 'attach', { ...options, canQueue }, (signal) =>
       sealAndUpload(host, sealer, { ...options, canQueue, signal }, document),
     )
   } catch (error) {

@@ -11,8 +11,8 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
-import { readStream } from '../../protocol/core/base/read-stream.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
+import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
   type EdgeAccess,
   type FeatureHost,
@@ -21,7 +21,7 @@ import {
   refusalError,
   responseError,
 } from '../core/index.ts'
-import { getEdges, parseEdgeError } from '../core/internals.ts'
+import { getEdges, parseEdgeError, setProgressDeadline } from '../core/internals.ts'
 
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 10_000
@@ -35,6 +35,15 @@ const ERROR_ANSWERS_MAX = 8
  * mostly latency, so they take little bandwidth from the others.
  */
 const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
+/** A request is repeated if nothing arrives for this long, beyond the time to send its body. */
+const SILENCE_MAX_MS = 20_000
+/**
+ * `fetch` does not report the progress of an upload, so we allow a chunk the time that it takes at
+ * this rate. That is just below the five minutes after which `fetch` itself may give up.
+ */
+const BYTES_PER_SECOND_MIN = 2 * KIB
+
+const slowestTransferMs = (bytes: number) => (1_000 * bytes) / BYTES_PER_SECOND_MIN
 
 /**
  * What all requests of one client share. The queues limit it to one large upload and one large
@@ -45,6 +54,8 @@ const getTraffic = oncePer((_: FeatureHost) => ({
   uploads: new SerialQueue(),
   downloads: new SerialQueue(),
   lastSuccessAtMs: -Infinity,
+  /** The size of the chunks that are being sent, or have begun to arrive. */
+  bytesInTransit: 0,
 }))
 
 /**
@@ -53,6 +64,17 @@ const getTraffic = oncePer((_: FeatureHost) => ({
  */
 export function lastSuccessAtMs(host: FeatureHost): number {
   return getTraffic(host).lastSuccessAtMs
+}
+
+/**
+ * Like `lastSuccessAtMs`, but chunks in transit count as progress too, for as long as a slow link
+ * may need for them. That time is bounded, so that endless repetitions do not keep a call alive.
+ */
+export function lastProgressAtMs(host: FeatureHost, callStartedAtMs: number): number {
+  const { lastSuccessAtMs, bytesInTransit } = getTraffic(host)
+  const waitingSinceMs = Math.max(lastSuccessAtMs, callStartedAtMs)
+
+  return Math.min(nowMs(), waitingSinceMs + slowestTransferMs(bytesInTransit))
 }
 
 export interface AttachmentRequest {
@@ -201,6 +223,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Send
   const { method, address, body, accessKey, signal } = details
   signal.throwIfAborted()
 
+  const transfer = new Transfer(host, details)
   try {
     const response = await getAttachmentEdge(host).fetch(requestPath(details), {
       method,
@@ -209,9 +232,10 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Send
       withPass: true,
       room: accessScope(address),
       signal,
+      timeoutSignal: transfer.timeoutSignal,
     })
 
-    return await readAnswer(response)
+    return await readAnswer(response, transfer)
   } catch (error) {
     signal.throwIfAborted()
 
@@ -221,12 +245,68 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Send
     }
 
     return 'outage'
+  } finally {
+    transfer.end()
   }
 }
 
-async function readAnswer({ ok, status, body }: Response): Promise<Answer> {
+/** Follows one request, so that it times out when it has stalled, but not for being slow. */
+class Transfer {
+  readonly #timeout = new AbortController()
+  readonly timeoutSignal = this.#timeout.signal
+  readonly #traffic: ReturnType<typeof getTraffic>
+  readonly #chunkBytes: number
+  readonly #cancelDeadline: () => void
+  #isInTransit = false
+  #silentSinceMs = nowMs()
+
+  constructor(host: FeatureHost, { chunk, body }: AttachmentRequest) {
+    this.#traffic = getTraffic(host)
+    this.#chunkBytes = chunk?.length ?? 0
+
+    // An upload shares the link with the chunks that are already in transit.
+    if (body !== undefined) {
+      this.#markInTransit()
+      this.#silentSinceMs += slowestTransferMs(this.#traffic.bytesInTransit)
+    }
+
+    const deadline = { timeoutMs: SILENCE_MAX_MS, progressAtMs: () => this.#silentSinceMs }
+    this.#cancelDeadline = setProgressDeadline(deadline, () => this.#timeout.abort())
+  }
+
+  /** Returns the response's body as a stream whose every piece counts as progress. */
+  watch(body: ByteStream): ByteStream {
+    const reader = body.getReader()
+    const read = () => {
+      this.#markInTransit()
+      this.#silentSinceMs = nowMs()
+      return reader.read()
+    }
+
+    return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
+  }
+
+  end(): void {
+    this.#cancelDeadline()
+
+    if (this.#isInTransit) {
+      this.#traffic.bytesInTransit -= this.#chunkBytes
+    }
+  }
+
+  #markInTransit(): void {
+    if (!this.#isInTransit) {
+      this.#isInTransit = true
+      this.#traffic.bytesInTransit += this.#chunkBytes
+    }
+  }
+}
+
+async function readAnswer({ ok, status, body }: Response, transfer: Transfer): Promise<Answer> {
+  const stream = body && transfer.watch(body)
+
   // Each runtime has its own errors for a connection that breaks while we read.
-  const bytes = await readStream(body, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES).catch((cause) => {
+  const bytes = await readStream(stream, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES).catch((cause) => {
     throw new WaypostError('edge-unreachable', "the edge's answer has broken off", { cause })
   })
 

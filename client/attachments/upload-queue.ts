@@ -9,8 +9,14 @@ import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type FeatureHost, getFeatureHost, type Storage, type Waypost } from '../core/index.ts'
+import { hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import {
+  type FeatureHost,
+  getFeatureHost,
+  oncePer,
+  type Storage,
+  type Waypost,
+} from '../core/index.ts'
 import type { Attachment } from './api.ts'
 import { withinLimits } from './call-limits.ts'
 import { type OwningDocument, sendChange } from './owning-document.ts'
@@ -30,6 +36,12 @@ const encodeEntry = (entry: QueueEntry<unknown>) => encodeCbor([entry], 'message
 const decodeEntry = <Note>(bytes: Uint8Array) => decodeCbor(bytes)[0] as QueueEntry<Note>
 
 const chunkKey = (attachmentId: string, index: number) => `queued-chunks/${attachmentId}/${index}`
+
+/**
+ * The index of the chunk at which each interrupted upload goes on, by attachment id. Without it, a
+ * slow link that often breaks would send the same chunks for ever.
+ */
+const getResumePoints = oncePer((_: FeatureHost) => new Map<string, number>())
 
 /** Resolves to undefined unless the attachment is waiting in a queue of this device. */
 export function readQueuedChunk(
@@ -88,7 +100,7 @@ export class UploadQueue<Note> {
 
   /**
    * Uploads the entry's files. It is safe to repeat, because the edge ignores a chunk that it
-   * already has.
+   * already has. `onProgress` gets 0 at the start, and is then called after each chunk.
    */
   async upload(
     { attachments }: QueueEntry<Note>,
@@ -96,23 +108,37 @@ export class UploadQueue<Note> {
     onProgress: (fraction: number) => void,
   ): Promise<void> {
     const totalChunks = attachments.reduce((sum, { size }) => sum + chunkCount(size), 0)
-    let sentChunks = 0
-    const countChunk = () => {
-      sentChunks += 1
-      onProgress(sentChunks / totalChunks)
-    }
+    const resumePoints = getResumePoints(this.#host)
+    let chunksUpToFileEnd = 0
 
     onProgress(0)
     for (const attachment of attachments) {
-      await withinLimits(this.#host, 'upload', { signal }, (limitedSignal) =>
-        this.#uploadFile(attachment, limitedSignal, countChunk),
-      )
+      chunksUpToFileEnd += chunkCount(attachment.size)
+      const onSent = (index: number) => onProgress((chunksUpToFileEnd - index) / totalChunks)
+      const uploadFile = () =>
+        withinLimits(this.#host, 'upload', { signal }, (limitedSignal) =>
+          this.#uploadFile(attachment, limitedSignal, onSent),
+        )
+
+      try {
+        await uploadFile()
+      } catch (error) {
+        // The edge deletes an unfinished upload after a day, so we may have to start again.
+        const mustRestart = hasErrorCode(error, 'not-found') && resumePoints.delete(attachment.id)
+        if (!mustRestart) {
+          throw error
+        }
+
+        await uploadFile()
+      }
     }
   }
 
   remove({ id, attachments }: QueueEntry<Note>): Promise<void> {
     const deletions = new Map([[this.#folder + id, undefined]])
     for (const attachment of attachments) {
+      getResumePoints(this.#host).delete(attachment.id)
+
       for (let index = 0; index < chunkCount(attachment.size); index++) {
         deletions.set(chunkKey(attachment.id, index), undefined)
       }
@@ -124,14 +150,17 @@ export class UploadQueue<Note> {
   async #uploadFile(
     attachment: Attachment,
     signal: AbortSignal,
-    onChunk: () => void,
+    onSent: (index: number) => void,
   ): Promise<void> {
     const { id, size } = attachment
     const ttlMs = this.#document === undefined ? ATTACHMENT_TTL_MAX_MS : undefined
     const target = { address: attachment, size, ttlMs, signal }
+    const resumePoints = getResumePoints(this.#host)
 
     // The edge expects the last chunk of a file first.
-    for (let index = chunkCount(size) - 1; index >= 0; index--) {
+    for (let index = resumePoints.get(id) ?? chunkCount(size) - 1; index >= 0; index--) {
+      resumePoints.set(id, index)
+
       const sealed = await readQueuedChunk(this.#host.storage, id, index)
       if (sealed === undefined) {
         throw new WaypostError('damaged', 'this device has lost a file before its upload', {
@@ -140,7 +169,7 @@ export class UploadQueue<Note> {
       }
 
       await sendChange(this.#host, chunkUpload(target, index, sealed), this.#document)
-      onChunk()
+      onSent(index)
     }
   }
 }

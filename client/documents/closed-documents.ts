@@ -13,10 +13,7 @@ import { listCheckDates, SYNC_TIMEOUT_MS, syncListedDocument } from './listed-sy
 import type { OpenDocuments } from './open-documents.ts'
 import { listDocumentsWithQueuedFiles } from './queued-files.ts'
 import { FOLDERS } from './storage-keys.ts'
-import { takeOrStealLock } from './tab-lock.ts'
-
-/** How long a round waits for that of another tab, which the browser may have frozen. */
-const LOCK_WAIT_MS = 60_000
+import { withTabLock } from './tab-lock.ts'
 
 /** What the catalogue says about each document, by document id. */
 type Items = ReadonlyMap<string, CatalogueItem>
@@ -27,13 +24,13 @@ interface RoundOptions {
 }
 
 /** Runs one round, in one tab at a time. Rejects if the edge refuses this client. */
-export async function syncClosedDocuments(
+export function syncClosedDocuments(
   documents: OpenDocuments,
   options: RoundOptions,
 ): Promise<RoundOutcome> {
-  // Stealing the lock is safe, because it only avoids duplicate work.
-  const unlock = await takeOrStealLock(documents.host.storage, 'sync', { waitMs: LOCK_WAIT_MS })
-  return runRound(documents, options).finally(unlock)
+  // A round may go on after it has lost the lock, which only avoids duplicate work.
+  const { host } = documents
+  return withTabLock(host, 'sync', host.signal, () => runRound(documents, options))
 }
 
 async function runRound(

@@ -2,8 +2,9 @@
 // the edge was out of reach. Those wait in an upload queue on this device, as a mail history's do.
 //
 // A file leaves the queue only when the edge has it, or when the application gives it up. If the
-// edge refuses it, it stays, and the refusal becomes the document's `error`. All tabs work on the
-// same queue, with a lock for each file, and tell each other whenever they have made progress.
+// edge refuses it or its upload keeps failing, it stays, and that becomes the document's `error`.
+// All tabs work on the same queue, with a lock for each file, and tell each other whenever they
+// have changed it.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -19,26 +20,32 @@ import {
   type FeatureHost,
   getFeatureHost,
   loadCode,
-  nowMs,
   QUEUED_FILES_FOLDER,
   type Storage,
 } from '../core/index.ts'
 import { openTabChannel } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import type { AttachingDocument } from './attachments.ts'
-import { createRetryingTask, isInterruption, REFUSAL_PAUSE_MS } from './retrying-task.ts'
+import {
+  createRetryingTask,
+  isInterruption,
+  QUIET_FAILURES_MAX,
+  REFUSAL_PAUSE_MS,
+} from './retrying-task.ts'
 import { queueFolder } from './storage-keys.ts'
-import { takeOrStealLock } from './tab-lock.ts'
+import { withTabLock } from './tab-lock.ts'
 
-/**
- * A running tab releases a file's lock after 30 seconds without progress. One that is silent for
- * this long has been frozen, so we take the file over.
- */
-const LOCK_WAIT_MS = 45_000
 const ACTIVITY = 'uploading attached files'
 
 /** Each entry of a document's queue has one file, and needs no note. */
 type QueuedFile = QueueEntry<null>
+
+interface Stall {
+  readonly entryId: string
+  readonly failureCount: number
+  /** Set once the failures are too many for an ordinary outage. */
+  readonly error: WaypostError | undefined
+}
 
 export const loadAttachments = () => loadCode(() => import('./attachments.ts'))
 
@@ -51,6 +58,14 @@ function queueStorage({ waypost }: FeatureHost): Storage {
 /** A quota may come with a time to try again, but that can be a day away, so it counts too. */
 function isRefusal(error: unknown): error is WaypostError {
   return error instanceof WaypostError && (error.code === 'quota' || !isInterruption(error))
+}
+
+function uploadError(entry: QueuedFile, cause: WaypostError): WaypostError {
+  const { id, name } = fileOf(entry)
+  const problem = `the file '${name}' was not uploaded: ${cause.message}`
+  const hint = 'It waits on this device. `detach()` or `discardUnsent()` gives it up.'
+
+  return Object.assign(new WaypostError(cause.code, problem, { cause, hint }), { attachmentId: id })
 }
 
 export async function hasQueuedFiles(host: FeatureHost, documentId: string): Promise<boolean> {
@@ -81,9 +96,6 @@ export async function deleteQueuedFiles(host: FeatureHost, documentId: string): 
 }
 
 export class QueuedFiles {
-  /** Grows whenever any tab has changed the queue, or has uploaded a chunk from it. */
-  progress = 0
-  #progressAtMs = Number.NEGATIVE_INFINITY
   readonly #host: FeatureHost
   readonly #document: AttachingDocument
   /** Aborted once the document has closed. */
@@ -95,6 +107,10 @@ export class QueuedFiles {
   #entryIds: readonly string[] = []
   /** Why the last upload of a file has failed, by the id of its entry. */
   readonly #refusals = new Map<string, WaypostError>()
+  /** The file whose upload has been interrupted, and how often since its last progress. */
+  #stall: Stall | undefined
+  /** The number of files that we are uploading, or whose upload by another tab we wait for. */
+  #uploadCount = 0
   #pauseTimer: ReturnType<typeof setTimeout> | undefined
 
   /** Reads the queue again, and uploads its files if the document is connected. */
@@ -132,8 +148,6 @@ export class QueuedFiles {
 
     const channel = this.#openChannel()
     channel?.addEventListener('message', () => {
-      this.progress += 1
-      this.#progressAtMs = nowMs()
       this.#read().catch(this.#host.report.failure(ACTIVITY))
     })
     this.#signal.addEventListener('abort', () => channel?.close())
@@ -144,7 +158,7 @@ export class QueuedFiles {
   // ---- other tabs -------------------------------------------------------------------------------
 
   /** The listeners of all tabs hear this, including our own. */
-  #announceProgress(): void {
+  #announceChange(): void {
     const channel = this.#openChannel()
     channel?.postMessage('')
     channel?.close()
@@ -168,7 +182,12 @@ export class QueuedFiles {
 
   get error(): WaypostError | undefined {
     const [firstRefusal] = this.#refusals.values()
-    return firstRefusal
+    return firstRefusal ?? this.#stall?.error
+  }
+
+  /** True while an upload is under way that has not failed since its last progress. */
+  get isUploading(): boolean {
+    return this.#uploadCount > 0 && this.#stall === undefined
   }
 
   /** Finds out which files are waiting. This needs no further code, so opening can wait for it. */
@@ -188,6 +207,10 @@ export class QueuedFiles {
         if (!this.#entryIds.includes(id)) {
           this.#refusals.delete(id)
         }
+      }
+
+      if (this.#stall !== undefined && !this.#entryIds.includes(this.#stall.entryId)) {
+        this.#stall = undefined
       }
 
       this.#onChange()
@@ -260,7 +283,7 @@ export class QueuedFiles {
     }
 
     this.#onChange()
-    this.#announceProgress()
+    this.#announceChange()
     this.#requestUpload()
     return fileOf(entry)
   }
@@ -268,7 +291,7 @@ export class QueuedFiles {
   async #remove(entry: QueuedFile): Promise<void> {
     const queue = await this.#openQueue()
     await queue.remove(entry)
-    this.#announceProgress()
+    this.#announceChange()
   }
 
   /** The attachment comes from the application, and has not been validated yet. */
@@ -296,14 +319,21 @@ export class QueuedFiles {
     const queue = await this.#openQueue()
 
     for (const entry of await queue.list()) {
+      this.#uploadCount += 1
+
       try {
         await this.#withLock(entry, this.#signal, (signal) => this.#upload(entry, signal))
       } catch (error) {
-        if (this.#signal.aborted || !isRefusal(error)) {
+        this.#signal.throwIfAborted()
+
+        if (!isRefusal(error)) {
+          this.#recordInterruption(entry, error)
           throw error
         }
 
         this.#recordRefusal(entry, error)
+      } finally {
+        this.#uploadCount -= 1
       }
     }
 
@@ -319,43 +349,44 @@ export class QueuedFiles {
 
     const queue = await this.#openQueue()
     await queue.upload(entry, signal, (fraction) => {
-      if (fraction > 0) {
-        this.#announceProgress()
+      if (fraction > 0 && this.#stall !== undefined) {
+        this.#stall = undefined
+        this.#onChange()
       }
     })
     await this.#remove(entry)
   }
 
+  #recordInterruption(entry: QueuedFile, cause: unknown): void {
+    const earlier = this.#stall?.entryId === entry.id ? this.#stall : undefined
+    const failureCount = (earlier?.failureCount ?? 0) + 1
+    const mustReport = failureCount > QUIET_FAILURES_MAX && cause instanceof WaypostError
+    const error = earlier?.error ?? (mustReport ? uploadError(entry, cause) : undefined)
+
+    this.#stall = { entryId: entry.id, failureCount, error }
+    this.#onChange()
+  }
+
   #recordRefusal(entry: QueuedFile, cause: WaypostError): void {
-    const { id, name } = fileOf(entry)
-    const problem = `the file '${name}' was not uploaded: ${cause.message}`
+    if (this.#stall?.entryId === entry.id) {
+      this.#stall = undefined
+    }
 
     // Like a document's other errors, this stays the same object for as long as the problem lasts.
     if (this.#refusals.get(entry.id)?.code !== cause.code) {
-      const hint = 'It waits on this device. `detach()` or `discardUnsent()` gives it up.'
-      const error = new WaypostError(cause.code, problem, { cause, hint })
-      this.#refusals.set(entry.id, Object.assign(error, { attachmentId: id }))
+      this.#refusals.set(entry.id, uploadError(entry, cause))
     }
 
     clearTimeout(this.#pauseTimer)
     this.#pauseTimer = setTimeout(this.#requestUpload, REFUSAL_PAUSE_MS)
   }
 
-  /** The signal that `work` gets also aborts if another tab takes the file over. */
-  async #withLock(
+  #withLock(
     { id }: QueuedFile,
     signal: AbortSignal,
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
-    const lost = new AbortController()
-    const unlock = await takeOrStealLock(this.#host.storage, `${ACTIVITY} ${id}`, {
-      waitMs: LOCK_WAIT_MS,
-      progressAtMs: () => this.#progressAtMs,
-      signal,
-      onLost: () => lost.abort(),
-    })
-
-    await work(AbortSignal.any([signal, lost.signal])).finally(unlock)
+    return withTabLock(this.#host, `${ACTIVITY} ${id}`, signal, work)
   }
 
   async #openQueue() {

@@ -9,6 +9,13 @@ import type { FeatureHost } from '../core/index.ts'
 /** How long we leave a file alone that the edge has refused, for example because of a quota. */
 export const REFUSAL_PAUSE_MS = HOUR_MS
 
+/**
+ * The application is told about an upload that fails more often than this without progress. An
+ * outage causes only one failure, because an attempt counts only if the document was connected when
+ * it began.
+ */
+export const QUIET_FAILURES_MAX = 2
+
 const RETRY_BASE_MS = 1_000
 const RETRY_MAX_MS = 60_000
 

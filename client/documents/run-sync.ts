@@ -51,15 +51,13 @@ async function waitUntilDone(
 ): Promise<void> {
   for (;;) {
     const progressBefore = logSync.progress
-    const uploadedBefore = document.files.progress
 
     try {
       return await document.until('sync', () => isDone(document), { timeoutMs })
     } catch (error) {
       const isTimeout = error instanceof WaypostError && error.code === 'timeout'
       const isDownloading = !document.synced && logSync.progress > progressBefore
-      const isUploadingFiles = document.files.progress > uploadedBefore
-      const isProgressing = (waitsForDownload && isDownloading) || isUploadingFiles
+      const isProgressing = (waitsForDownload && isDownloading) || document.files.isUploading
       if (!isTimeout || !isProgressing) {
         throw error
       }

@@ -2,10 +2,7 @@
 
 import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 
-/**
- * Each chunk is one request and one stored row. A request must finish within 20 seconds, so this
- * size needs a link of about 0.2 Mbit/s, and a photo of 3 MB takes six requests.
- */
+/** Each chunk is one request and one stored row, so a photo of 3 MB takes six requests. */
 export const CHUNK_BYTES = 512 * KIB
 /**
  * Maximum size of an attachment, whatever the budget. Each one is a Durable Object, which a backup

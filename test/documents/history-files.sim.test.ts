@@ -3,7 +3,8 @@
 import { beforeEach, expect, it } from 'vitest'
 import { z } from 'zod'
 import { type Attachment, isAttachment } from '../../client/attachments.ts'
-import { DAY, errorCode, MINUTE, startTeam, type Team } from '../sim/clients/team.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
+import { DAY, errorCode, MINUTE, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 import { createFile } from './simulated-file.ts'
 
 interface Content {
@@ -54,6 +55,40 @@ it('lists a file that is written offline, and sends it after a crash, once', asy
 
   expect(bob.states()).toEqual(['unread'])
   expect(await bob.download()).toMatchObject({ type: 'image/png', size: 600_000 })
+})
+
+/** Makes the uploads of this tab fail, while its sockets keep working. */
+function failUploads({ page }: Tab): void {
+  page.intercept = async (request, forward) =>
+    request.url.includes('/attachments/') ? new FakeResponse('', { status: 503 }) : forward()
+}
+
+it('shows why the upload of a pending message keeps failing', async () => {
+  const [ada] = [await open('ada'), await open('bob')]
+  failUploads(ada.tab)
+  await ada.send(createFile(), 'bob')
+  await team.until(() => ada.history.messages[0]?.error, 5 * MINUTE)
+  expect(ada.states()).toEqual(['pending'])
+
+  ada.tab.page.intercept = undefined
+  await team.until(() => ada.states()[0] === 'delivered', 5 * MINUTE)
+  expect(ada.history.messages[0]?.error).toBeUndefined()
+})
+
+it('takes a message over from a tab that was suspended during its upload', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  failUploads(ada.tab)
+  await ada.send(createFile(), 'bob')
+  await team.advance(5_000)
+  ada.tab.page.suspend()
+
+  await open('ada')
+  await team.until(() => bob.states().length > 0, 3 * MINUTE)
+
+  ada.tab.page.intercept = undefined
+  ada.tab.page.resume()
+  await team.advance(MINUTE)
+  expect([ada.states(), bob.states()]).toEqual([['delivered'], ['unread']])
 })
 
 it.each([

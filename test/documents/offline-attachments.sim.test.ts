@@ -442,16 +442,47 @@ it("does not mistake another document's reference for a queued file with the sam
 it('lets only one tab upload a file over a slow connection', async () => {
   const [ada, other] = [await open('ada'), await open('ada')]
   ada.device.goOffline()
-  await ada.attach(createFile(6 * CHUNK_BYTES))
+  await ada.attach(createFile(2 * CHUNK_BYTES))
   const uplinks = [ada.tab.page.uplink, other.tab.page.uplink]
   for (const uplink of uplinks) {
-    uplink.bytesPerSecond = CHUNK_BYTES / 12
+    uplink.bytesPerSecond = CHUNK_BYTES / 100
     uplink.totalBytes = 0
   }
 
   ada.device.goOnline()
-  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge')
+  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge', 10 * MINUTE)
 
   const sentBytes = uplinks.reduce((sum, { totalBytes }) => sum + totalBytes, 0)
-  expect(sentBytes).toBeLessThan(7 * CHUNK_BYTES)
+  expect(sentBytes).toBeLessThan(3 * CHUNK_BYTES)
+})
+
+it('finishes `upload()` although a chunk takes longer than the default timeout', async () => {
+  const tab = await team.device('ada').open()
+  tab.page.uplink.bytesPerSecond = CHUNK_BYTES / 100
+  const file = createFile(CHUNK_BYTES)
+
+  expect(await errorCode(tab.run((waypost) => team.sdk.attachments.upload(waypost, file)))).toBe(
+    'none',
+  )
+})
+
+it('reports an upload that keeps failing, and resumes it at the chunk that failed', async () => {
+  const ada = await open('ada')
+  ada.device.goOffline()
+  const photo = await ada.attach(createFile(CHUNK_BYTES + 1))
+
+  let isBroken = true
+  let otherChunkCount = 0
+  ada.tab.page.intercept = async (request, forward) => {
+    otherChunkCount += Number(request.url.includes(`${photo.id}/1`))
+    const mustFail = isBroken && request.url.includes(`${photo.id}/0`)
+    return mustFail ? new FakeResponse('', { status: 503 }) : forward()
+  }
+  ada.device.goOnline()
+  await team.until(() => ada.board.error, 5 * MINUTE)
+  expect(ada.board.error?.attachmentId).toBe(photo.id)
+
+  isBroken = false
+  await team.until(() => ada.board.saved === 'edge', 5 * MINUTE)
+  expect([ada.board.error, otherChunkCount]).toEqual([undefined, 1])
 })

@@ -58,7 +58,7 @@ export interface HistoryMessage<Content = unknown> {
    * the tab that is uploading them knows it.
    */
   readonly progress: number | undefined
-  /** Why the message has `failed`, if that is known. */
+  /** Why it has `failed`, if that is known, or why a `pending` message's upload keeps failing. */
   readonly error: Pick<WaypostError, 'code' | 'message'> | undefined
 }
 

@@ -230,7 +230,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #toHistoryMessage(message: ListedMessage): HistoryMessage<Content> {
-    const { key, userId, isOwn, sentAtMs, state, error } = message
+    const { key, userId, isOwn, sentAtMs, state } = message
 
     // Each reference to a file should lead to our lasting copy, and lose the id that the sender's
     // outbox has added to it (its stamp).
@@ -243,6 +243,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const sentAt = new Date(sentAtMs)
     const progress = state === 'pending' ? this.#fileOutbox.getProgress(key) : undefined
+    const error = state === 'pending' ? this.#fileOutbox.getError(key) : message.error
     return { id: key, userId, isOwn, content: content as Content, sentAt, state, progress, error }
   }
 }

@@ -16,7 +16,7 @@ import {
   wallClockMs,
 } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
-import { isInterruption } from '../retrying-task.ts'
+import { isInterruption, QUIET_FAILURES_MAX } from '../retrying-task.ts'
 import { runOnEveryChange } from './background-task.ts'
 import { findFiles, isBlob, replaceFiles } from './content-files.ts'
 import { ignoreIfSentLater, mailToUser } from './mailing.ts'
@@ -42,6 +42,12 @@ interface AddOptions {
 
 type QueuedMessage = QueueEntry<MessageNote>
 
+interface Stall {
+  readonly message: QueuedMessage
+  readonly failureCount: number
+  readonly error: WaypostError
+}
+
 /** Progress is reported in this many steps, because each report rebuilds the list of messages. */
 const PROGRESS_STEPS = 20
 
@@ -57,6 +63,8 @@ export class FileOutbox {
   readonly #onProgress: () => void
   /** This tab's latest upload. */
   #upload: { readonly keys: readonly string[]; readonly progress: number } | undefined
+  /** The message whose upload has been interrupted, and how often since its last progress. */
+  #stall: Stall | undefined
 
   constructor(
     host: FeatureHost,
@@ -73,7 +81,7 @@ export class FileOutbox {
     this.#queue = new UploadQueue(host.waypost, `${QUEUED_UPLOADS_FOLDER}${document.id}/`)
 
     // `#sendAll` runs now, after each edit of the history, and after a failure.
-    runOnEveryChange(host, document, 'sending files', () => this.#sendAll())
+    runOnEveryChange(host, document, 'sending files', (signal) => this.#sendAll(signal))
   }
 
   /** Resolves when the message and its files are stored on this device. */
@@ -109,7 +117,29 @@ export class FileOutbox {
     return this.#upload?.keys.includes(key) ? this.#upload.progress : undefined
   }
 
+  /** Returns why this tab keeps failing to upload the files of the message with this key. */
+  getError(key: string): WaypostError | undefined {
+    if (this.#stall === undefined || this.#stall.failureCount <= QUIET_FAILURES_MAX) {
+      return undefined
+    }
+
+    const { message, error } = this.#stall
+    const isAffected = message.note.userIds.some((userId) => messageKey(message, userId) === key)
+    return isAffected ? error : undefined
+  }
+
+  #recordInterruption(message: QueuedMessage, error: WaypostError): void {
+    const earlierCount = this.#stall?.message.id === message.id ? this.#stall.failureCount : 0
+    this.#stall = { message, failureCount: earlierCount + 1, error }
+    this.#onProgress()
+  }
+
   #setProgress(message: QueuedMessage, fraction: number): void {
+    if (fraction > 0 && this.#stall !== undefined) {
+      this.#stall = undefined
+      this.#onProgress()
+    }
+
     const keys = message.note.userIds.map((userId) => messageKey(message, userId))
     const progress = Math.floor(fraction * PROGRESS_STEPS) / PROGRESS_STEPS
 
@@ -131,7 +161,7 @@ export class FileOutbox {
     }
   }
 
-  async #sendAll(): Promise<void> {
+  async #sendAll(signal: AbortSignal): Promise<void> {
     const messages = await this.#queue.list()
     messages.sort((one, other) => one.note.writtenAtMs - other.note.writtenAtMs)
 
@@ -142,7 +172,7 @@ export class FileOutbox {
     }
 
     for (const message of messages) {
-      await this.#send(message)
+      await this.#send(message, signal)
       await waitUntilSaved(this.#document)
       await this.#queue.remove(message)
     }
@@ -150,9 +180,9 @@ export class FileOutbox {
 
   /**
    * Resolves when the message has been mailed, has failed or is deleted, for each recipient.
-   * Rejects during an outage, so that `#sendAll` runs again.
+   * Rejects during an outage, or once `signal` has aborted, which leaves the message in the queue.
    */
-  async #send(message: QueuedMessage): Promise<void> {
+  async #send(message: QueuedMessage, signal: AbortSignal): Promise<void> {
     const getWaitingUsers = () =>
       message.note.userIds.filter((userId) => this.#store.isPending(messageKey(message, userId)))
 
@@ -160,12 +190,18 @@ export class FileOutbox {
       return
     }
 
+    const wasConnected = this.#document.state === 'connected'
+
     try {
-      await this.#queue.upload(message, this.#document.signal, (fraction) =>
-        this.#setProgress(message, fraction),
-      )
+      await this.#queue.upload(message, signal, (fraction) => this.#setProgress(message, fraction))
     } catch (error) {
-      if (this.#shouldRetry(error)) {
+      signal.throwIfAborted()
+
+      if (isInterruption(error)) {
+        if (wasConnected) {
+          this.#recordInterruption(message, error as WaypostError)
+        }
+
         throw error
       }
 
@@ -175,9 +211,10 @@ export class FileOutbox {
 
     for (const userId of getWaitingUsers()) {
       try {
+        signal.throwIfAborted()
         await this.#mail(message, userId)
       } catch (error) {
-        if (this.#shouldRetry(error)) {
+        if (isInterruption(error) || signal.aborted) {
           throw error
         }
 
@@ -189,7 +226,6 @@ export class FileOutbox {
   async #mail(message: QueuedMessage, userId: string): Promise<void> {
     const { content, writtenAtMs, ttlMs } = message.note
     const stamped = stampContent(content, { id: message.id, writtenAtMs })
-    this.#document.signal.throwIfAborted()
 
     const waitedMs = Math.max(0, wallClockMs() - writtenAtMs)
     const remainingMs = ttlMs === undefined ? undefined : ttlMs - waitedMs
@@ -201,11 +237,6 @@ export class FileOutbox {
     const sending = mailToUser(this.#channel, stamped, userId, remainingMs)
     this.#store.setMailId(messageKey(message, userId), sending.id)
     await sending.catch(ignoreIfSentLater)
-  }
-
-  /** After an outage, or if the history has been closed, the message stays in the queue. */
-  #shouldRetry(error: unknown): boolean {
-    return isInterruption(error) || this.#document.signal.aborted
   }
 
   #markFailed(message: QueuedMessage, userIds: readonly string[], error: unknown): void {
