@@ -62,7 +62,7 @@ function toSource(engine: SyncEngine): DocumentSource {
       return document.role
     },
     get saved() {
-      return document.saved
+      return document.ownWorkSaved
     },
   }
 }

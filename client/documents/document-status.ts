@@ -14,6 +14,8 @@ import type { QueuedFiles } from './queued-files.ts'
 import type { Replica } from './replica.ts'
 import { findProblem, findSyncError, isShutOut } from './replica-problems.ts'
 
+type Place = 'memory' | 'device' | 'edge'
+
 /** The base class of `SyncedDocument` (synced-document.ts). */
 export abstract class DocumentStatus {
   /** The attached files that wait on this device for their upload. */
@@ -104,8 +106,17 @@ export abstract class DocumentStatus {
   }
 
   /** The safest place that everything in the Y.Doc, and every attached file, has reached. */
-  get saved(): 'memory' | 'device' | 'edge' {
-    const { storedCopy, isDamaged, hasDiverged } = this.#replica
+  get saved(): Place {
+    return this.#findPlace({ hasPendingEdits: this.#replica.storedCopy.pending.size > 0 })
+  }
+
+  /** The application's `saved`. A save indicator should not react to other people's typing. */
+  get ownWorkSaved(): Place {
+    return this.#findPlace({ hasPendingEdits: this.#replica.storedCopy.hasPendingOwnWork })
+  }
+
+  #findPlace({ hasPendingEdits }: { hasPendingEdits: boolean }): Place {
+    const { isDamaged, hasDiverged } = this.#replica
 
     // A Y.Doc is *damaged* if a malicious update has broken it. It has *diverged* if it contains
     // edits that must never be saved, such as those of a user who may only read.
@@ -115,8 +126,7 @@ export abstract class DocumentStatus {
       return 'memory'
     }
 
-    const hasEdgeStoredAllUpdates = storedCopy.pending.size === 0
-    if (hasEdgeStoredAllUpdates) {
+    if (!hasPendingEdits) {
       return this.files.isEmpty ? 'edge' : 'device'
     }
 

@@ -17,11 +17,13 @@ import type { WriteBuffer } from './write-buffer.ts'
 const MERGE_EVERY_UPDATES = 256
 const SMALL_UPDATE_BYTES = LIVE_BYTES_MAX
 
-export interface EditTimes {
+export interface UpdateOrigin {
   /** When the edge relayed the edit to the other clients. Undefined if they have not seen it. */
   readonly sentLiveAtMs?: number | undefined
   /** For another client's edit, when we stop waiting for its author and append it ourselves. */
   readonly adoptAtMs?: number | undefined
+  /** True unless the edit comes from this tab or another one of this device. */
+  readonly isFromOtherDevice?: boolean | undefined
 }
 
 export class PendingSet {
@@ -29,6 +31,8 @@ export class PendingSet {
   readonly #keyPrefix: string
   readonly #isLogged: (coverage: Coverage) => boolean
   readonly #byKey = new Map<string, PendingUpdate>()
+  /** The keys of the updates that other devices have sent since this one's latest edit. */
+  readonly #unrelatedKeys = new Set<string>()
   #addedCount = 0
 
   /**
@@ -46,19 +50,30 @@ export class PendingSet {
     return this.#byKey
   }
 
+  /** True if this device's edits are pending, or earlier ones, on which they may depend. */
+  get hasOwnWork(): boolean {
+    return this.#byKey.size > this.#unrelatedKeys.size
+  }
+
   get bytes(): number {
     return [...this.#byKey.values()].reduce((sum, { update }) => sum + update.length, 0)
   }
 
   /** Adds an update, unless it is malformed or the log already contains it. */
-  add(update: Uint8Array, times: EditTimes): void {
+  add(update: Uint8Array, { isFromOtherDevice, ...times }: UpdateOrigin): void {
     const coverage = Coverage.fromUpdate(update)
     if (coverage === undefined || this.#isLogged(coverage)) {
       return
     }
 
     const isOwn = times.adoptAtMs === undefined
-    this.#store({ update, coverage, ...times, isOwn })
+    const key = this.#store({ update, coverage, ...times, isOwn })
+
+    if (isFromOtherDevice) {
+      this.#unrelatedKeys.add(key)
+    } else {
+      this.#unrelatedKeys.clear()
+    }
 
     if (this.#addedCount % MERGE_EVERY_UPDATES === 0) {
       this.#mergeSmallUpdates()
@@ -83,6 +98,7 @@ export class PendingSet {
     for (const [key, pending] of this.#byKey) {
       if (condition(pending)) {
         this.#byKey.delete(key)
+        this.#unrelatedKeys.delete(key)
         this.#writes.set(key, undefined)
       }
     }
@@ -91,14 +107,17 @@ export class PendingSet {
   /** Forgets all updates, without deleting them from storage. */
   forgetAll(): void {
     this.#byKey.clear()
+    this.#unrelatedKeys.clear()
   }
 
-  #store(pending: PendingUpdate): void {
+  /** Returns the update's key. */
+  #store(pending: PendingUpdate): string {
     const key = this.#keyPrefix + this.#addedCount
     this.#addedCount++
 
     this.#byKey.set(key, pending)
     this.#writes.set(key, pending.update)
+    return key
   }
 
   /** Merges only updates that we are going to append together anyway. */

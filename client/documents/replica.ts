@@ -20,6 +20,7 @@ import { LiveFrames } from './live-frames.ts'
 import { LogSync } from './log-sync.ts'
 import type { Membership } from './membership.ts'
 import { PeerSync } from './peer-sync.ts'
+import type { UpdateOrigin } from './pending-set.ts'
 import type { DocumentPresence } from './presence.ts'
 import { type OutgoingPresence, PresenceSync } from './presence-sync.ts'
 import { type LoadedDocument, loadFromEarlyDocument, loadFromStorage } from './replica-loading.ts'
@@ -203,13 +204,12 @@ export class Replica {
     }
   }
 
-  /** For another client's edit, `adoptAtMs` is when we stop waiting for its author to append it. */
-  #addPending(update: Uint8Array, adoptAtMs?: number): void {
+  #addPending(update: Uint8Array, origin?: UpdateOrigin): void {
     // Another writer can append the edit for us only if it has received it as a live frame.
     const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
     const sentLiveAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
 
-    this.storedCopy.addPending(update, { adoptAtMs, sentLiveAtMs })
+    this.storedCopy.addPending(update, { ...origin, sentLiveAtMs })
     this.logSync.scheduleAppend()
     this.#onChange()
   }
@@ -317,7 +317,7 @@ export class Replica {
       membership: this.membership,
       appendSchedule: this.#appendSchedule,
       isOffline: () => !this.logSync.isSynced,
-      addPending: (update, adoptAtMs) => this.#addPending(update, adoptAtMs),
+      addPending: (update, origin) => this.#addPending(update, origin),
     })
   }
 

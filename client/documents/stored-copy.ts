@@ -13,7 +13,7 @@ import { LOG_START, type LogPosition } from '../../protocol/documents/entry-bodi
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
 import { isCheckpoint, type LogRow } from './log-rows.ts'
-import { type EditTimes, PendingSet } from './pending-set.ts'
+import { PendingSet, type UpdateOrigin } from './pending-set.ts'
 import type { PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
 import { StoredLog } from './stored-log.ts'
@@ -107,6 +107,10 @@ export class StoredCopy {
     return this.#pending.byKey
   }
 
+  get hasPendingOwnWork(): boolean {
+    return this.#pending.hasOwnWork
+  }
+
   /** How far we have read the log. */
   get position(): LogPosition {
     return this.#log.rows.at(-1) ?? LOG_START
@@ -124,9 +128,9 @@ export class StoredCopy {
   }
 
   /** Records an update as pending, unless the log already contains it. */
-  addPending(update: Uint8Array, times: EditTimes = {}): void {
+  addPending(update: Uint8Array, origin: UpdateOrigin = {}): void {
     if (!this.isServerCopy) {
-      this.#pending.add(update, times)
+      this.#pending.add(update, origin)
     }
   }
 

@@ -135,11 +135,12 @@ export class SyncedDocument extends DocumentStatus {
     const problems = `${this.problem} ${logSync.confirmedProblem} ${this.hasStoppedSyncing}`
     const refusal = this.files.error
     const files = `${refusal?.attachmentId} ${refusal?.code} ${this.hasNothingToUpload}`
+    const saved = `${this.saved} ${this.ownWorkSaved}`
     const rosterVersion = membership.roster.version
     const { userIdsFingerprint } = this.members.directory
 
     return {
-      status: `${this.role} ${this.synced} ${this.saved} ${problems} ${files}`,
+      status: `${this.role} ${this.synced} ${saved} ${problems} ${files}`,
       members: `${rosterVersion} ${this.hasLostAccess} ${userIdsFingerprint}`,
       userLookup: `${rosterVersion} ${this.synced}`,
     }

@@ -8,6 +8,7 @@
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import type { DocBinding } from './doc-binding.ts'
 import type { Membership } from './membership.ts'
+import type { UpdateOrigin } from './pending-set.ts'
 import type { ReplicaPorts } from './replica-options.ts'
 import { isOtherTabs, type SyncPeer } from './sync-peer.ts'
 import { decodeUpdate } from './updates.ts'
@@ -20,7 +21,7 @@ interface Options {
   /** True while this client is not in sync with the log. */
   isOffline(): boolean
   /** Keeps the update, so that we can adopt it if it is not in the log by `adoptAtMs`. */
-  addPending(update: Uint8Array, adoptAtMs: number): void
+  addPending(update: Uint8Array, origin: UpdateOrigin): void
 }
 
 export class UnloggedUpdates {
@@ -58,7 +59,8 @@ export class UnloggedUpdates {
 
     // We check for damage again, because applying this very update may have caused it.
     if (mayBeNew && membership.isWriter && !binding.isDamaged) {
-      this.#options.addPending(update, appendSchedule.chooseAdoptionTime(nowMs))
+      const adoptAtMs = appendSchedule.chooseAdoptionTime(nowMs)
+      this.#options.addPending(update, { adoptAtMs, isFromOtherDevice: !isFromOwnTab })
     }
   }
 }

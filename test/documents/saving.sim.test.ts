@@ -27,6 +27,36 @@ async function start(options?: TabOptions) {
   return { team, openFeed, readEdge, ...(await openFeed('ada', options)) }
 }
 
+it("reports only this user's work in `saved`", async () => {
+  const { team, openFeed, feed, write } = await start()
+  const bob = await openFeed('bob')
+  await team.advance(MINUTE)
+  const places = new Set<string>()
+  bob.feed.on('status', ({ saved }) => places.add(saved))
+
+  for (const text of ['one', 'two']) {
+    await write(text)
+    await team.until(() => `${bob.feed.doc.getText()}`.includes(text))
+  }
+
+  expect([feed.saved, ...places.add(bob.feed.saved)]).toEqual(['device', 'edge'])
+
+  await bob.write('three')
+  expect(bob.feed.saved).toBe('memory')
+})
+
+it("counts the edits of the device's other tabs in `saved`", async () => {
+  const { team, openFeed, tab, write } = await start()
+  const other = await openFeed('ada')
+  await team.advance(MINUTE)
+  tab.device.goOffline()
+
+  await write('offline')
+  await team.advance(SECOND)
+
+  expect(other.feed.saved).toBe('device')
+})
+
 it.each(['document', 'client'])(
   'closing a %s stores an edit made before it had connected',
   async (what) => {

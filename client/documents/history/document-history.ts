@@ -103,14 +103,14 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       attachReference(host.waypost, file, { signal }, owner, senderBytes)
 
     this.#validator = new ContentValidator(schema, reportChange)
-    this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
+    this.#fileOutbox = new FileOutbox(host, opened, this.#store, channel, reportChange)
     this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)
 
     doc.on('update', reportChange)
     document.on('state', reportChange)
     signal.addEventListener('abort', () => doc.off('update', reportChange))
 
-    recordChannel({ host, document, store: this.#store, channel, channelName: name })
+    recordChannel({ host, document, opened, store: this.#store, channel, channelName: name })
   }
 
   get state(): Handle['state'] {

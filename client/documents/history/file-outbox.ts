@@ -17,6 +17,7 @@ import {
 } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { isInterruption, QUIET_FAILURES_MAX } from '../retrying-task.ts'
+import type { OpenedDocument } from '../sync-engine.ts'
 import { runOnEveryChange } from './background-task.ts'
 import { findFiles, isBlob, replaceFiles } from './content-files.ts'
 import { ignoreIfSentLater, mailToUser } from './mailing.ts'
@@ -56,6 +57,7 @@ const messageKey = ({ id }: QueuedMessage, userId: string) => queuedKey(id, user
 
 export class FileOutbox {
   readonly #host: FeatureHost
+  readonly #opened: OpenedDocument
   readonly #document: SharedDocument
   readonly #store: HistoryStore
   readonly #channel: Channel
@@ -68,12 +70,14 @@ export class FileOutbox {
 
   constructor(
     host: FeatureHost,
-    document: SharedDocument,
+    opened: OpenedDocument,
     store: HistoryStore,
     channel: Channel,
     onProgress: () => void,
   ) {
+    const document = opened.handle
     this.#host = host
+    this.#opened = opened
     this.#onProgress = onProgress
     this.#document = document
     this.#store = store
@@ -173,7 +177,7 @@ export class FileOutbox {
 
     for (const message of messages) {
       await this.#send(message, signal)
-      await waitUntilSaved(this.#document)
+      await waitUntilSaved(this.#opened)
       await this.#queue.remove(message)
     }
   }

@@ -8,6 +8,7 @@ import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import type { Channel, FeatureHost, To } from '../../core/index.ts'
 import { getExtensions, parseRecipient, watchSends } from '../../core/internals.ts'
 import type { SharedDocument } from '../api.ts'
+import type { OpenedDocument } from '../sync-engine.ts'
 import { ignoreIfSentLater } from './mailing.ts'
 import { findStamp } from './stamps.ts'
 import { encodeContent, type HistoryStore, receivedKey, sentKey } from './store.ts'
@@ -17,6 +18,7 @@ interface Recording {
   readonly host: FeatureHost
   /** The document that holds the history. We record until it closes. */
   readonly document: SharedDocument
+  readonly opened: OpenedDocument
   readonly store: HistoryStore
   readonly channel: Channel
   readonly channelName: string
@@ -38,7 +40,7 @@ export function recordChannel(recording: Recording): void {
   })
 }
 
-function recordMessages({ document, store, channel }: Recording): () => void {
+function recordMessages({ opened, store, channel }: Recording): () => void {
   // We store the message as it was sent, because the history applies the schema when it lists it.
   return channel.on('message', async (_output, { raw: content, id, from, to, sentAt }) => {
     const stamp = findStamp(content)
@@ -55,7 +57,7 @@ function recordMessages({ document, store, channel }: Recording): () => void {
     })
 
     // Mail is deleted once this listener has finished, so the message must be saved by then.
-    await waitUntilSaved(document)
+    await waitUntilSaved(opened)
   })
 }
 
