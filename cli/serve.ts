@@ -66,8 +66,7 @@ export async function serve(project: Project, folder: string | undefined, option
   await checkSettings(project, config.vars, data.settingsFile)
   const wranglerFolder = pinnedWrangler(project)
 
-  // A server goes on when the script that started it ends. It also ignores a second signal, because
-  // exiting at once would leave workerd behind.
+  // We ignore a second signal, because exiting at once would leave workerd behind.
   const stopped = stopSignal({ ignoresRepeats: true })
   const { workerd, workerdPort } = await startWorkerd(wranglerFolder, config, data, options)
   const front = new FrontServer(workerdPort, proxy)

@@ -90,8 +90,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    */
   readonly role: Role | undefined
   /**
-   * The most durable place that this device's edits and attached files have reached. Other people's
-   * edits count only if yours may depend on them. `device` requires a persistent identity.
+   * The most durable place that your edits in `doc`, and your attached files, have reached. Other
+   * people's edits count only if yours may depend on them. `device` requires a persistent identity.
    */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers

@@ -44,7 +44,7 @@ interface Options {
   onDropped(reason: string): void
   /** Runs the tasks that encrypt and send, one at a time. */
   enqueueOutgoing(task: () => Promise<void>): void
-  applyEdit(update: Uint8Array): void
+  applyEdit(update: Uint8Array, sender: { mayBeOwn: boolean }): void
   /** Once this is true, the document's list of peers has been emptied, and must stay so. */
   isClosing(): boolean
   onChange(): void
@@ -141,7 +141,7 @@ export class LiveFrames {
       case 'left':
         return this.#handleLeave(number)
       case 'edit':
-        return this.#receiveEdit(payload)
+        return this.#receiveEdit(number, payload)
       case 'presence':
         return this.#receivePresence(number, payload)
       default:
@@ -149,12 +149,13 @@ export class LiveFrames {
     }
   }
 
-  async #receiveEdit(sealed: Uint8Array): Promise<void> {
+  async #receiveEdit(address: number, sealed: Uint8Array): Promise<void> {
     const update = await this.#decrypt((keys) => keys.openLive(sealed))
     if (update === undefined) {
       this.#options.onDropped('malformed')
     } else {
-      this.#options.applyEdit(update)
+      const mayBeOwn = this.#options.presenceSync.mayBeOwnTab(address)
+      this.#options.applyEdit(update, { mayBeOwn })
     }
   }
 

@@ -22,7 +22,7 @@ export interface UpdateOrigin {
   readonly sentLiveAtMs?: number | undefined
   /** For another client's edit, when we stop waiting for its author and append it ourselves. */
   readonly adoptAtMs?: number | undefined
-  /** True unless the edit comes from this tab or another one of this device. */
+  /** True only if we know that the edit is not from one of this device's tabs. */
   readonly isFromOtherDevice?: boolean | undefined
 }
 
@@ -72,12 +72,17 @@ export class PendingSet {
     if (isFromOtherDevice) {
       this.#unrelatedKeys.add(key)
     } else {
-      this.#unrelatedKeys.clear()
+      this.countAllAsOwnWork()
     }
 
     if (this.#addedCount % MERGE_EVERY_UPDATES === 0) {
       this.#mergeSmallUpdates()
     }
+  }
+
+  /** Call this when this device has made an edit, which may depend on any pending update. */
+  countAllAsOwnWork(): void {
+    this.#unrelatedKeys.clear()
   }
 
   /** Takes up an update from storage. Its author is not stored, so we treat it as our own. */

@@ -92,6 +92,12 @@ export class PresenceSync {
     return this.#senders.get(address)
   }
 
+  /** False if the edge has named another identity as the one behind this socket. */
+  mayBeOwnTab(address: number): boolean {
+    const sender = this.#senders.get(address)
+    return sender === undefined || sender.id === this.#peerList.self?.id
+  }
+
   /** Throws a WireError if the presence is malformed. */
   receive(route: Route, from: Sender, encoded: Uint8Array): void {
     const hasLeft = encoded.length === 0

@@ -318,6 +318,10 @@ export class Replica {
       appendSchedule: this.#appendSchedule,
       isOffline: () => !this.logSync.isSynced,
       addPending: (update, origin) => this.#addPending(update, origin),
+      onKnownOwnEdit: () => {
+        this.storedCopy.countPendingAsOwnWork()
+        this.#onChange()
+      },
     })
   }
 
@@ -329,7 +333,7 @@ export class Replica {
       dateMs: this.#ports.dateMs,
       mayShareDoc: () => this.#mayShareDoc(),
       addRoster: (entries, isAllowed) => this.logSync.addRoster(entries, isAllowed),
-      apply: (update, from) => this.#unloggedUpdates.apply(update, from),
+      apply: (update, from) => this.#unloggedUpdates.applyFromPeer(update, from),
     })
   }
 
@@ -344,7 +348,7 @@ export class Replica {
       peers,
       appendSchedule: this.#appendSchedule,
       enqueueOutgoing: (task) => this.#queues.send(task),
-      applyEdit: (update) => this.#unloggedUpdates.apply(update, 'live'),
+      applyEdit: (update, sender) => this.#unloggedUpdates.applyLive(update, sender),
       isClosing: () => this.#state !== 'open',
       onChange: () => this.#onChange(),
     })

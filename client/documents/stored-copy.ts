@@ -134,6 +134,10 @@ export class StoredCopy {
     }
   }
 
+  countPendingAsOwnWork(): void {
+    this.#pending.countAllAsOwnWork()
+  }
+
   /** Adds rows to the log, and drops the pending updates that it now contains. */
   addRows(rows: readonly LogRow[]): void {
     this.#log.append(rows)

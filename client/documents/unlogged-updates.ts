@@ -22,6 +22,8 @@ interface Options {
   isOffline(): boolean
   /** Keeps the update, so that we can adopt it if it is not in the log by `adoptAtMs`. */
   addPending(update: Uint8Array, origin: UpdateOrigin): void
+  /** Another tab has sent an edit that we already have, perhaps as somebody else's. */
+  onKnownOwnEdit(): void
 }
 
 export class UnloggedUpdates {
@@ -31,7 +33,16 @@ export class UnloggedUpdates {
     this.#options = options
   }
 
-  apply(update: Uint8Array, source: 'live' | SyncPeer): void {
+  /** `mayBeOwn` is true if the edge may be relaying the edit from another tab of this device. */
+  applyLive(update: Uint8Array, { mayBeOwn }: { mayBeOwn: boolean }): void {
+    this.#apply(update, 'live', { isFromOtherDevice: !mayBeOwn })
+  }
+
+  applyFromPeer(update: Uint8Array, peer: SyncPeer): void {
+    this.#apply(update, peer, { isFromOtherDevice: !isOtherTabs(peer) })
+  }
+
+  #apply(update: Uint8Array, source: 'live' | SyncPeer, origin: UpdateOrigin): void {
     const { ports, binding, membership, appendSchedule } = this.#options
     if (binding.isDamaged) {
       return
@@ -60,7 +71,9 @@ export class UnloggedUpdates {
     // We check for damage again, because applying this very update may have caused it.
     if (mayBeNew && membership.isWriter && !binding.isDamaged) {
       const adoptAtMs = appendSchedule.chooseAdoptionTime(nowMs)
-      this.#options.addPending(update, { adoptAtMs, isFromOtherDevice: !isFromOwnTab })
+      this.#options.addPending(update, { ...origin, adoptAtMs })
+    } else if (isFromOwnTab) {
+      this.#options.onKnownOwnEdit()
     }
   }
 }

@@ -75,9 +75,14 @@ export class AttachmentList {
 
   async delete(id: string): Promise<void> {
     await this.#attachment(id).delete()
+    this.#unlist(id)
+  }
 
-    if (this.knows(id)) {
-      this.#unlist(id)
+  /** Records that an attachment is not going to be uploaded, or not again. */
+  remember(id: string): void {
+    const { kv } = this.#ctx.storage
+    if (kv.get(FORMER_PREFIX + id) === undefined) {
+      kv.put(FORMER_PREFIX + id, true)
     }
   }
 
@@ -90,11 +95,9 @@ export class AttachmentList {
   }
 
   #unlist(id: string): void {
-    const { kv } = this.#ctx.storage
-    kv.delete(PREFIX + id)
-
-    if (kv.get(FORMER_PREFIX + id) === undefined) {
-      kv.put(FORMER_PREFIX + id, true)
+    const wasListed = this.#ctx.storage.kv.delete(PREFIX + id)
+    if (wasListed) {
+      this.remember(id)
     }
   }
 

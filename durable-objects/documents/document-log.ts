@@ -262,14 +262,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
   // ---- attachments ------------------------------------------------------------------------------
 
   /** False if the document was never created, or is deleted. */
-  exists(): boolean {
+  #exists(): boolean {
     const { roster } = this.#server.log
     return roster.version > 0 && !roster.isDeleted
   }
 
   /** An attachment is `known` once it has been adopted or detached, even if it is gone by now. */
   attachmentStatus(id: string): 'known' | 'unknown' | 'no-document' {
-    if (!this.exists()) {
+    if (!this.#exists()) {
       return 'no-document'
     }
 
@@ -287,11 +287,15 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   /** Resolves to false if the upload or the document has ceased to exist. */
   async adoptAttachment(id: string): Promise<boolean> {
-    return this.exists() && this.#attachments.adopt(id)
+    return this.#exists() && this.#attachments.adopt(id)
   }
 
   detachAttachment(id: string): Promise<void> {
     return this.#attachments.detach(id)
+  }
+
+  rememberAttachment(id: string): void {
+    this.#attachments.remember(id)
   }
 
   deleteAttachment(id: string): Promise<void> {

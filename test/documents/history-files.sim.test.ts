@@ -91,6 +91,27 @@ it('takes a message over from a tab that was suspended during its upload', async
   expect([ada.states(), bob.states()]).toEqual([['delivered'], ['unread']])
 })
 
+it('lists a message once if its tab was suspended while mailing it', async () => {
+  const [ada, phone, bob] = [await open('ada'), await open('ada', 'phone'), await open('bob')]
+  await team.advance(MINUTE)
+  await ada.send(createFile(), 'bob')
+  for (let ms = 0; ms < 2_000 && ada.history.messages[0]?.progress !== 1; ms++) {
+    await team.advance(1)
+  }
+
+  await team.advance(5)
+  ada.tab.page.suspend()
+  expect(ada.history.messages).toMatchObject([{ state: 'pending', progress: 1 }])
+
+  await open('ada')
+  await team.advance(3 * MINUTE)
+  ada.tab.page.resume()
+  await team.advance(3 * MINUTE)
+
+  expect([...ada.states(), ...phone.states()]).toEqual(['delivered', 'delivered'])
+  expect(bob.states()).toEqual(['unread'])
+})
+
 it.each([
   { ttlMs: MINUTE, state: 'expired' },
   { ttlMs: 6 * MINUTE, state: 'expired' },

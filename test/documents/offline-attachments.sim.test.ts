@@ -100,6 +100,16 @@ it('does not mistake a detached file for one that is on its way, even once it is
   expect(await errorCode((await open('ada')).download(photo))).toBe('not-found')
 })
 
+it("still serves a file after the edge has lost its document's list of files", async () => {
+  const ada = await open('ada')
+  const photo = await ada.attach()
+  for (const { storage } of team.edge.objects.values()) {
+    storage.kv.delete(`attachment/${photo.id}`)
+  }
+
+  expect(await errorCode(ada.download(photo))).toBe('none')
+})
+
 it('makes `sync()` wait for the file of a document that was created offline', async () => {
   const tab = await team.device('ada').open()
   tab.device.goOffline()
@@ -206,6 +216,22 @@ it('gives up a refused file when it is detached', async () => {
   await ada.tab.run(() => ada.board.detach(photo))
 
   expect([ada.board.saved, ada.board.error]).toEqual(['edge', undefined])
+  expect(await ada.countStoredChunks()).toBe(0)
+})
+
+it('gives up a queued file even if the storage budget is used up', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const ada = await open('ada')
+  await team.advance(MINUTE)
+  ada.device.goOffline()
+  const photo = await ada.attach()
+
+  Object.assign(team.edge.env, { BUDGET_SCALE: '0.000001' })
+  team.edge.hibernate()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+  await ada.tab.run(() => ada.board.detach(photo))
+
   expect(await ada.countStoredChunks()).toBe(0)
 })
 

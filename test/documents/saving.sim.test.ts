@@ -1,7 +1,15 @@
 // Tests `sync()`, `close()` and the background sync with whole clients in virtual time.
 
 import { expect, it } from 'vitest'
-import { DAY, HOUR, MINUTE, SECOND, startTeam, type TabOptions } from '../sim/clients/team.ts'
+import {
+  DAY,
+  HOUR,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type TabOptions,
+} from '../sim/clients/team.ts'
 
 const TEMPORARY = { identity: undefined } as unknown as TabOptions
 
@@ -54,6 +62,57 @@ it("counts the edits of the device's other tabs in `saved`", async () => {
   await write('offline')
   await team.advance(SECOND)
 
+  expect(other.feed.saved).toBe('device')
+})
+
+/** Keeps the other tabs' messages from this tab. Returns a function that delivers them. */
+function delayTabMessages({ page }: Tab): () => void {
+  const held: (() => void)[] = []
+
+  for (const channel of page.profile.channels) {
+    if (channel.page === page) {
+      const dispatch = channel.dispatchEvent.bind(channel)
+      channel.dispatchEvent = (event) => held.push(() => dispatch(event)) > 0
+    }
+  }
+
+  return () => {
+    for (const deliver of held) {
+      deliver()
+    }
+  }
+}
+
+it("counts another tab's edit in `saved` if the edge relays it first", async () => {
+  const { team, openFeed, write } = await start()
+  const other = await openFeed('ada')
+  await team.advance(MINUTE)
+  await write('starts a pause between batches')
+  await team.advance(SECOND)
+
+  delayTabMessages(other.tab)
+  await write('waits')
+  await team.advance(SECOND)
+
+  expect(`${other.feed.doc.getText()}`).toContain('waits')
+  expect(other.feed.saved).toBe('device')
+})
+
+it("counts another tab's edit in `saved` if a linked user passes it on first", async () => {
+  const linked = { relayOnly: false }
+  const { team, openFeed, write } = await start(linked)
+  const [other] = [await openFeed('ada', linked), await openFeed('bob', linked)]
+  await team.advance(MINUTE)
+  team.edge.restart(HOUR)
+  await team.advance(MINUTE)
+
+  const deliver = delayTabMessages(other.tab)
+  await write('waits')
+  await team.advance(SECOND)
+  expect(`${other.feed.doc.getText()}`).toBe('waits')
+
+  await other.tab.run(deliver)
+  await team.advance(SECOND)
   expect(other.feed.saved).toBe('device')
 })
 

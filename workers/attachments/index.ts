@@ -194,15 +194,20 @@ export function refuseLostUpload(c: EdgeContext): Response {
   return refuse(c, 404, 'not-found', `the edge no longer has the start of this upload; ${advice}`)
 }
 
-/** `whyMissing` is the message of the refusal if the edge does not have the whole file. */
+const EXPIRED_OR_DELETED = {
+  code: 'not-found',
+  message: 'the attachment has expired or was deleted; ask its sender to attach the file again',
+}
+
+/** `whyMissing` is the refusal if the edge does not have the whole file. */
 export async function readChunk(
   c: EdgeContext,
   attachment: AttachmentObject,
-  whyMissing = 'the attachment has expired or was deleted; ask its sender to attach the file again',
+  whyMissing = EXPIRED_OR_DELETED,
 ): Promise<Response> {
   const encryptedChunk = await attachment.read(Number(c.req.param('index')))
   if (encryptedChunk === undefined) {
-    return refuse(c, 404, 'not-found', whyMissing)
+    return refuse(c, 404, whyMissing.code, whyMissing.message)
   }
 
   return c.body(encryptedChunk as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })

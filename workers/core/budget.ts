@@ -8,6 +8,7 @@ import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash } from './keyed-hash.ts'
+import { logFailure } from './metrics/log.ts'
 import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
 
 /** The number of accounts that all addresses of one IPv6 /48 share. */
@@ -81,6 +82,12 @@ async function hashToPayer(env: Env, name: string): Promise<number> {
  */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
   await new Budget(c.env, Date.now).pay(await getPayer(c), cost)
+}
+
+/** Like `pay`, for an optional write. Resolves to false if that must be skipped. */
+export async function tryToPay(c: EdgeContext, cost: Cost): Promise<boolean> {
+  const budget = new Budget(c.env, Date.now, (problem, error) => logFailure(problem)(error))
+  return budget.tryToPay(await getPayer(c), cost)
 }
 
 /**

@@ -11,6 +11,7 @@ import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/ser
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import {
   ATTACHMENT_ROUTES,
   checkBudget,
@@ -18,7 +19,7 @@ import {
   readChunk,
   refuseLostUpload,
 } from '../attachments/index.ts'
-import { pay } from '../core/budget.ts'
+import { pay, tryToPay } from '../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -49,7 +50,7 @@ const dryRun = s.described(
 const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
 /** What it costs to remember that a file was detached before its upload, which would have paid. */
-const EARLY_DETACH_COST = { rows: 2, bytes: 0, retentionDays: 0 }
+const EARLY_DETACH_COST = { rows: 2, bytes: 64, retentionDays: ASSUMED_LIFETIME_DAYS }
 
 export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
   /** Takes the description of a route for plain attachments, and adds the document's parameters. */
@@ -124,13 +125,15 @@ async function downloadChunk(c: EdgeContext): Promise<Response> {
   switch (await getRequestedLog(c).attachmentStatus(attachmentId(c))) {
     case 'known': {
       const advice = 'a writer can bring a detached one back for a week, with `attach()`'
-      const whyMissing = `the attachment was detached or deleted; ${advice}`
-      return readChunk(c, requestedAttachment(c), whyMissing)
+      const message = `the attachment was detached or deleted; ${advice}`
+      return readChunk(c, requestedAttachment(c), { code: 'not-found', message })
     }
 
+    // The file may exist all the same, if the edge has lost the document's list of attachments.
     case 'unknown': {
       const advice = 'try again when the device that attached it has been online'
-      return refuse(c, 404, 'not-uploaded', `the attachment has not been uploaded yet; ${advice}`)
+      const message = `the attachment has not been uploaded yet; ${advice}`
+      return readChunk(c, requestedAttachment(c), { code: 'not-uploaded', message })
     }
 
     case 'no-document': {
@@ -164,11 +167,15 @@ async function detachAttachment(c: EdgeContext): Promise<Response> {
     return refusal
   }
 
-  if ((await log.attachmentStatus(attachmentId(c))) !== 'known') {
-    await pay(c, EARLY_DETACH_COST)
+  const id = attachmentId(c)
+  await log.detachAttachment(id)
+
+  // A used-up budget must not keep a file queued, so others may then go on seeing `not-uploaded`.
+  const wasNeverUploaded = (await log.attachmentStatus(id)) === 'unknown'
+  if (wasNeverUploaded && (await tryToPay(c, EARLY_DETACH_COST))) {
+    await log.rememberAttachment(id)
   }
 
-  await log.detachAttachment(attachmentId(c))
   return c.body(null, 204)
 }
 

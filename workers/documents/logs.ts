@@ -18,6 +18,7 @@ export interface LogStub extends RoomStub {
   attachmentStatus(id: string): Promise<'known' | 'unknown' | 'no-document'>
   adoptAttachment(id: string): Promise<boolean>
   detachAttachment(id: string): Promise<void>
+  rememberAttachment(id: string): Promise<void>
   deleteAttachment(id: string): Promise<void>
   mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
   putShare(share: Share, payer: Payer): Promise<boolean>

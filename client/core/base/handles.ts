@@ -94,7 +94,7 @@ export class SharedResource<Events extends HandleEvents> {
   }
 
   /** What calls fail with after closing. It is `closed` only if no failure is to blame. */
-  closedError(failure = this.error): WaypostError {
+  closedError(failure: WaypostError | undefined): WaypostError {
     return (
       failure ?? new WaypostError('closed', `${this.title} is closed`, { hint: 'Open it again.' })
     )
@@ -150,9 +150,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Runs one call of the application, which `what` names in error messages. It rejects if
-   * the handle is closed. If the handle closes while the call runs, the call gets
-   * another second. After that, we abort the signal in the options that `work` has received.
+   * Runs one call of the application, which `what` names in error messages. It rejects if the
+   * handle is closed. If the handle closes while the call runs, the call gets another second. After
+   * that, we abort the signal in the options that `work` has received.
    *
    * @example
    * const vote = (choice, options) =>

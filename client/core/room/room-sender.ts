@@ -8,8 +8,9 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, HandleState, RoomPeer, To, Via } from '../api.ts'
+import type { Fields, HandleEvents, HandleState, RoomPeer, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
+import type { SharedResource } from '../base/handles.ts'
 import type { Channels } from '../channels/channels.ts'
 import { type ReceivedMessage, readMessage } from '../channels/messages.ts'
 import type { ChannelOwner, OwnerSendOptions } from '../channels/owner.ts'
@@ -39,7 +40,7 @@ export interface SendingView {
   readonly name: string
   readonly state: HandleState
   /** Creates the error with which calls fail once the room has closed. */
-  readonly shared: { closedError(): Error }
+  readonly shared: Pick<SharedResource<HandleEvents>, 'error' | 'closedError'>
   readonly connection: RoomConnection
   readonly self: OwnMember
   readonly members: MemberList
@@ -222,7 +223,8 @@ export class RoomSender implements ChannelOwner {
 
   #throwIfClosed(): void {
     if (this.#view.state === 'closed') {
-      throw this.#view.shared.closedError()
+      const { shared } = this.#view
+      throw shared.closedError(shared.error)
     }
   }
 }

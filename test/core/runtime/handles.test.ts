@@ -27,3 +27,13 @@ it('rejects a call with the failure that has closed the handle, or else with `cl
   await expect(voteAfterEnd(failure)).rejects.toBe(failure)
   await expect(voteAfterEnd()).rejects.toMatchObject({ code: 'closed' })
 })
+
+it('does not blame an outage for a handle that the application has closed during it', async () => {
+  const resource = new SharedResource<HandleEvents>('the poll', [], () => {})
+  const [closed] = [new OpenHandle(resource), new OpenHandle(resource)]
+  resource.setState('reconnecting', new WaypostError('edge-unreachable', 'the edge is down'))
+
+  await closed.close()
+
+  expect(closed.signal.reason).toMatchObject({ code: 'closed' })
+})
