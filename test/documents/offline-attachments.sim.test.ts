@@ -75,10 +75,7 @@ it('keeps a file through a crash, uploads it later, and then releases it', async
   expect(ada.board.saved).toBe('device')
   expect(await ada.tab.run(() => ada.board.attach(photo))).toEqual(photo)
   await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow('1 attached file')
-  await expect(bob.download(photo)).rejects.toMatchObject({
-    code: 'not-found',
-    message: expect.stringContaining('not been uploaded yet'),
-  })
+  expect(await errorCode(bob.download(photo))).toBe('not-uploaded')
 
   ada.device.crash()
   const [first, second] = [await open('ada'), await open('ada')]
@@ -90,6 +87,27 @@ it('keeps a file through a crash, uploads it later, and then releases it', async
   expect(await bob.download(photo)).toMatchObject({ size: 600_000 })
   expect(await first.countStoredChunks()).toBe(0)
   await first.tab.run((waypost) => waypost.signOut())
+})
+
+it('does not mistake a detached file for one that is on its way, even once it is erased', async () => {
+  const ada = await open('ada')
+  const photo = await ada.attach()
+  await ada.tab.run(() => ada.board.detach(photo))
+  expect(await errorCode(ada.download(photo))).toBe('not-found')
+
+  await ada.tab.close()
+  await team.advance(8 * DAY)
+  expect(await errorCode((await open('ada')).download(photo))).toBe('not-found')
+})
+
+it("still serves a file after the edge has lost its document's list of files", async () => {
+  const ada = await open('ada')
+  const photo = await ada.attach()
+  for (const { storage } of team.edge.objects.values()) {
+    storage.kv.delete(`attachment/${photo.id}`)
+  }
+
+  expect(await errorCode(ada.download(photo))).toBe('none')
 })
 
 it('makes `sync()` wait for the file of a document that was created offline', async () => {
@@ -198,6 +216,22 @@ it('gives up a refused file when it is detached', async () => {
   await ada.tab.run(() => ada.board.detach(photo))
 
   expect([ada.board.saved, ada.board.error]).toEqual(['edge', undefined])
+  expect(await ada.countStoredChunks()).toBe(0)
+})
+
+it('gives up a queued file even if the storage budget is used up', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const ada = await open('ada')
+  await team.advance(MINUTE)
+  ada.device.goOffline()
+  const photo = await ada.attach()
+
+  Object.assign(team.edge.env, { BUDGET_SCALE: '0.000001' })
+  team.edge.hibernate()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+  await ada.tab.run(() => ada.board.detach(photo))
+
   expect(await ada.countStoredChunks()).toBe(0)
 })
 
@@ -434,16 +468,47 @@ it("does not mistake another document's reference for a queued file with the sam
 it('lets only one tab upload a file over a slow connection', async () => {
   const [ada, other] = [await open('ada'), await open('ada')]
   ada.device.goOffline()
-  await ada.attach(createFile(6 * CHUNK_BYTES))
+  await ada.attach(createFile(2 * CHUNK_BYTES))
   const uplinks = [ada.tab.page.uplink, other.tab.page.uplink]
   for (const uplink of uplinks) {
-    uplink.bytesPerSecond = CHUNK_BYTES / 12
+    uplink.bytesPerSecond = CHUNK_BYTES / 100
     uplink.totalBytes = 0
   }
 
   ada.device.goOnline()
-  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge')
+  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge', 10 * MINUTE)
 
   const sentBytes = uplinks.reduce((sum, { totalBytes }) => sum + totalBytes, 0)
-  expect(sentBytes).toBeLessThan(7 * CHUNK_BYTES)
+  expect(sentBytes).toBeLessThan(3 * CHUNK_BYTES)
+})
+
+it('finishes `upload()` although a chunk takes longer than the default timeout', async () => {
+  const tab = await team.device('ada').open()
+  tab.page.uplink.bytesPerSecond = CHUNK_BYTES / 100
+  const file = createFile(CHUNK_BYTES)
+
+  expect(await errorCode(tab.run((waypost) => team.sdk.attachments.upload(waypost, file)))).toBe(
+    'none',
+  )
+})
+
+it('reports an upload that keeps failing, and resumes it at the chunk that failed', async () => {
+  const ada = await open('ada')
+  ada.device.goOffline()
+  const photo = await ada.attach(createFile(CHUNK_BYTES + 1))
+
+  let isBroken = true
+  let otherChunkCount = 0
+  ada.tab.page.intercept = async (request, forward) => {
+    otherChunkCount += Number(request.url.includes(`${photo.id}/1`))
+    const mustFail = isBroken && request.url.includes(`${photo.id}/0`)
+    return mustFail ? new FakeResponse('', { status: 503 }) : forward()
+  }
+  ada.device.goOnline()
+  await team.until(() => ada.board.error, 5 * MINUTE)
+  expect(ada.board.error?.attachmentId).toBe(photo.id)
+
+  isBroken = false
+  await team.until(() => ada.board.saved === 'edge', 5 * MINUTE)
+  expect([ada.board.error, otherChunkCount]).toEqual([undefined, 1])
 })

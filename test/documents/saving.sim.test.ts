@@ -1,7 +1,15 @@
 // Tests `sync()`, `close()` and the background sync with whole clients in virtual time.
 
 import { expect, it } from 'vitest'
-import { DAY, HOUR, MINUTE, SECOND, startTeam, type TabOptions } from '../sim/clients/team.ts'
+import {
+  DAY,
+  HOUR,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type TabOptions,
+} from '../sim/clients/team.ts'
 
 const TEMPORARY = { identity: undefined } as unknown as TabOptions
 
@@ -26,6 +34,87 @@ async function start(options?: TabOptions) {
 
   return { team, openFeed, readEdge, ...(await openFeed('ada', options)) }
 }
+
+it("reports only this user's work in `saved`", async () => {
+  const { team, openFeed, feed, write } = await start()
+  const bob = await openFeed('bob')
+  await team.advance(MINUTE)
+  const places = new Set<string>()
+  bob.feed.on('status', ({ saved }) => places.add(saved))
+
+  for (const text of ['one', 'two']) {
+    await write(text)
+    await team.until(() => `${bob.feed.doc.getText()}`.includes(text))
+  }
+
+  expect([feed.saved, ...places.add(bob.feed.saved)]).toEqual(['device', 'edge'])
+
+  await bob.write('three')
+  expect(bob.feed.saved).toBe('memory')
+})
+
+it("counts the edits of the device's other tabs in `saved`", async () => {
+  const { team, openFeed, tab, write } = await start()
+  const other = await openFeed('ada')
+  await team.advance(MINUTE)
+  tab.device.goOffline()
+
+  await write('offline')
+  await team.advance(SECOND)
+
+  expect(other.feed.saved).toBe('device')
+})
+
+/** Keeps the other tabs' messages from this tab. Returns a function that delivers them. */
+function delayTabMessages({ page }: Tab): () => void {
+  const held: (() => void)[] = []
+
+  for (const channel of page.profile.channels) {
+    if (channel.page === page) {
+      const dispatch = channel.dispatchEvent.bind(channel)
+      channel.dispatchEvent = (event) => held.push(() => dispatch(event)) > 0
+    }
+  }
+
+  return () => {
+    for (const deliver of held) {
+      deliver()
+    }
+  }
+}
+
+it("counts another tab's edit in `saved` if the edge relays it first", async () => {
+  const { team, openFeed, write } = await start()
+  const other = await openFeed('ada')
+  await team.advance(MINUTE)
+  await write('starts a pause between batches')
+  await team.advance(SECOND)
+
+  delayTabMessages(other.tab)
+  await write('waits')
+  await team.advance(SECOND)
+
+  expect(`${other.feed.doc.getText()}`).toContain('waits')
+  expect(other.feed.saved).toBe('device')
+})
+
+it("counts another tab's edit in `saved` if a linked user passes it on first", async () => {
+  const linked = { relayOnly: false }
+  const { team, openFeed, write } = await start(linked)
+  const [other] = [await openFeed('ada', linked), await openFeed('bob', linked)]
+  await team.advance(MINUTE)
+  team.edge.restart(HOUR)
+  await team.advance(MINUTE)
+
+  const deliver = delayTabMessages(other.tab)
+  await write('waits')
+  await team.advance(SECOND)
+  expect(`${other.feed.doc.getText()}`).toBe('waits')
+
+  await other.tab.run(deliver)
+  await team.advance(SECOND)
+  expect(other.feed.saved).toBe('device')
+})
 
 it.each(['document', 'client'])(
   'closing a %s stores an edit made before it had connected',

@@ -11,6 +11,7 @@ import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/ser
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import {
   ATTACHMENT_ROUTES,
   checkBudget,
@@ -18,7 +19,7 @@ import {
   readChunk,
   refuseLostUpload,
 } from '../attachments/index.ts'
-import { pay } from '../core/budget.ts'
+import { pay, tryToPay } from '../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -48,6 +49,9 @@ const dryRun = s.described(
  */
 const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
+/** What it costs to remember that a file was detached before its upload, which would have paid. */
+const EARLY_DETACH_COST = { rows: 2, bytes: 64, retentionDays: ASSUMED_LIFETIME_DAYS }
+
 export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
   /** Takes the description of a route for plain attachments, and adds the document's parameters. */
   const inDocument = <Base extends Required<Pick<Route, 'path' | 'query'>>>(base: Base) => ({
@@ -72,6 +76,7 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
     'GET /v1/documents/:id/attachments/:attachment/:index': {
       ...inDocument(chunkDownload),
       summary: "Download a chunk of a document's attachment",
+      errors: { 404: ['not-found', 'not-uploaded'] },
       handler: downloadChunk,
     },
     'PUT /v1/documents/:id/attachments/:attachment': {
@@ -117,14 +122,25 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
 }
 
 async function downloadChunk(c: EdgeContext): Promise<Response> {
-  if (await getRequestedLog(c).exists()) {
-    const problem = 'the attachment has not been uploaded yet, or was detached'
-    const advice = 'try again when the device that attached it has been online'
-    return readChunk(c, requestedAttachment(c), `${problem}; ${advice}`)
-  }
+  switch (await getRequestedLog(c).attachmentStatus(attachmentId(c))) {
+    case 'known': {
+      const advice = 'a writer can bring a detached one back for a week, with `attach()`'
+      const message = `the attachment was detached or deleted; ${advice}`
+      return readChunk(c, requestedAttachment(c), { code: 'not-found', message })
+    }
 
-  const advice = 'its attachments are gone too, unless the deletion is undone'
-  return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
+    // The file may exist all the same, if the edge has lost the document's list of attachments.
+    case 'unknown': {
+      const advice = 'try again when the device that attached it has been online'
+      const message = `the attachment has not been uploaded yet; ${advice}`
+      return readChunk(c, requestedAttachment(c), { code: 'not-uploaded', message })
+    }
+
+    case 'no-document': {
+      const advice = 'its attachments are gone too, unless the deletion is undone'
+      return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
+    }
+  }
 }
 
 async function restoreAttachment(c: EdgeContext): Promise<Response> {
@@ -145,12 +161,21 @@ async function restoreAttachment(c: EdgeContext): Promise<Response> {
 }
 
 async function detachAttachment(c: EdgeContext): Promise<Response> {
-  const refusal = await refuseUnlessWriter(c, getRequestedLog(c))
+  const log = getRequestedLog(c)
+  const refusal = await refuseUnlessWriter(c, log)
   if (refusal !== undefined) {
     return refusal
   }
 
-  await getRequestedLog(c).detachAttachment(attachmentId(c))
+  const id = attachmentId(c)
+  await log.detachAttachment(id)
+
+  // A used-up budget must not keep a file queued, so others may then go on seeing `not-uploaded`.
+  const wasNeverUploaded = (await log.attachmentStatus(id)) === 'unknown'
+  if (wasNeverUploaded && (await tryToPay(c, EARLY_DETACH_COST))) {
+    await log.rememberAttachment(id)
+  }
+
   return c.body(null, 204)
 }
 

@@ -103,14 +103,14 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       attachReference(host.waypost, file, { signal }, owner, senderBytes)
 
     this.#validator = new ContentValidator(schema, reportChange)
-    this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
+    this.#fileOutbox = new FileOutbox(host, opened, this.#store, channel, reportChange)
     this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)
 
     doc.on('update', reportChange)
     document.on('state', reportChange)
     signal.addEventListener('abort', () => doc.off('update', reportChange))
 
-    recordChannel({ host, document, store: this.#store, channel, channelName: name })
+    recordChannel({ host, document, opened, store: this.#store, channel, channelName: name })
   }
 
   get state(): Handle['state'] {
@@ -230,7 +230,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #toHistoryMessage(message: ListedMessage): HistoryMessage<Content> {
-    const { key, userId, isOwn, sentAtMs, state, error } = message
+    const { key, userId, isOwn, sentAtMs, state } = message
 
     // Each reference to a file should lead to our lasting copy, and lose the id that the sender's
     // outbox has added to it (its stamp).
@@ -243,6 +243,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const sentAt = new Date(sentAtMs)
     const progress = state === 'pending' ? this.#fileOutbox.getProgress(key) : undefined
+    const error = state === 'pending' ? this.#fileOutbox.getError(key) : message.error
     return { id: key, userId, isOwn, content: content as Content, sentAt, state, progress, error }
   }
 }
