@@ -12,6 +12,7 @@ import type {
   ChannelName,
   DeclaredMessage,
   DeclaredPresence,
+  Fields,
   NameArgument,
   Room,
   Waypost,
@@ -25,6 +26,9 @@ import type {
   SharedDocument,
 } from './api.ts'
 import { openWhileConnecting } from './early-opening.ts'
+import type { Game, GameMove, GameOptions } from './game/api.ts'
+import { startGame } from './game/join-game.ts'
+import type { Rules } from './game/judge.ts'
 import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
 import { loadCalls, preloadCalls, waitWithin } from './load.ts'
 
@@ -48,6 +52,7 @@ export type {
 } from './api.ts'
 export { getAwareness } from './awareness.ts'
 export { fields } from './fields.ts'
+export type { Game, GameMove, GameOptions } from './game/api.ts'
 export type {
   HistoryMessage,
   MailHistory,
@@ -123,6 +128,28 @@ export async function openDocument(
 
 function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
   return typeof (source as Room | undefined)?.state === 'string'
+}
+
+/**
+ * Joins the room's game, and resolves once its state is up to date. The room's host runs all moves,
+ * and keeps the state in the room's document, so that late joiners and the next host have it. Any
+ * peer can become the host, so everyone in the room must call this.
+ *
+ * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
+ * @example
+ * const game = await joinGame(room, {
+ *   initial: () => ({ winner: '' }),
+ *   moves: { buzz: (state, _, { player }) => (state.winner ||= player) },
+ * })
+ * game.on('change', () => console.log(game.state.winner))
+ */
+export function joinGame<
+  State extends object,
+  Moves extends Record<string, GameMove<State, Presence>>,
+  Presence extends object = DeclaredPresence,
+>(room: Room<Presence>, options: GameOptions<State, Moves>): Promise<Game<State, Moves, Presence>>
+export function joinGame(room: Room<Fields>, options: Rules): Promise<unknown> {
+  return startGame(room, options, (limits) => openDocument(room, limits))
 }
 
 /**

@@ -7,12 +7,12 @@ import { join } from 'node:path'
 import { expect } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 
-/** Returns a JavaScript block of a page, counting from the given heading or from the top. */
+/** Returns a code block of a page, counting from the given heading or from the top. */
 function readBlock(page: string, heading?: string, index = 0): string {
   const text = readFileSync(join(root, page), 'utf8')
   const section = heading === undefined ? text : text.split(`## ${heading}\n`)[1]
 
-  const code = [...(section ?? '').matchAll(/^```js\n([\s\S]*?)^```$/gm)][index]?.[1]
+  const code = [...(section ?? '').matchAll(/^```[jt]s\n([\s\S]*?)^```$/gm)][index]?.[1]
   if (code === undefined) {
     throw new Error(`${page} has no sample under '${heading}'`)
   }
@@ -28,6 +28,7 @@ export const SAMPLES = {
   partykit: readBlock('docs/coming-from/partykit.md', 'Replace broadcasts with a channel'),
   request: readBlock('docs/guides/messages.md', 'Ask for an answer'),
   files: readBlock('docs/guides/files.md', 'Send a file'),
+  game: readBlock('docs/guides/games.md', 'Let one peer decide'),
   backup: readBlock('docs/guides/identities.md', 'Back up and restore an identity'),
   mail: readBlock('docs/guides/mail.md', 'Send a message'),
   dht: readBlock('docs/guides/dht.md', 'Publish content under a name'),

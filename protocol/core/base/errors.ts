@@ -53,6 +53,7 @@ type FeatureCode =
   | 'mailbox-full'
   | 'not-found'
   | 'unsent-work'
+  | 'host-changed'
 
 /** Codes for problems with an identity or a user. These errors bring their own hints too. */
 type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices' | 'key-changed'

@@ -18,6 +18,7 @@ declare global {
   const files: RoomChannel<unknown, unknown, unknown>
   const bob: PeerId
   const backend: import('waypost/server').Backend
+  function show(...values: unknown[]): void
 }
 `
 
@@ -45,7 +46,6 @@ declare global {
   const token: () => Promise<Response>, secret: () => Promise<Response>
   const useState: typeof import('react').useState
   function userOf(request: Request): Promise<typeof user | undefined>
-  function show(...values: unknown[]): void
   function showPending(id: string, text: string): void
 }
 `
@@ -142,6 +142,7 @@ function examples(): [name: string, code: string][] {
 function problemsIn(
   blocks: readonly [name: string, code: string][],
   known: readonly string[],
+  { strict = false } = {},
 ): string[] {
   // The guides import editors, which resolve only below this folder.
   const parent = join(root, 'test', 'documents', 'editors', 'dist')
@@ -167,8 +168,8 @@ function problemsIn(
       noEmit: true,
       skipLibCheck: true,
       allowImportingTsExtensions: true,
-      // Strict mode is off because the examples are plain JavaScript without type annotations.
-      strict: false,
+      // Strict mode is off by default, because most examples are JavaScript without annotations.
+      strict,
       paths: Object.fromEntries(
         Object.entries(ENTRY_POINTS).map(([name, path]) => [name, [join(root, path)]]),
       ),
@@ -203,6 +204,10 @@ it('type-checks every code example in the documentation against the client', () 
   const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge"))
   expect(blocks.length).toBeGreaterThan(25)
   expect(problemsApart(withFilesAssembled(blocks), [KNOWN])).toEqual([])
+})
+
+it('type-checks the games guide in strict mode, because its types are all inferred', () => {
+  expect(problemsIn(codeOf('docs/guides/games.md'), [KNOWN], { strict: true })).toEqual([])
 })
 
 it('states the output of every sample that a test runs, and of no other', () => {

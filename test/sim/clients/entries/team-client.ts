@@ -21,6 +21,7 @@ export {
   dismissDocument,
   fields,
   getAwareness,
+  joinGame,
   listDocuments,
   openDocument,
   openMailHistory,

@@ -1,0 +1,166 @@
+// Tests `joinGame()` with whole clients. The first test runs the sample of the games guide.
+
+import { stripTypeScriptTypes } from 'node:module'
+import { expect, expectTypeOf, it, vi } from 'vitest'
+import { errorCode, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
+import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
+
+const joinRoom = (tab: Tab) => tab.run((waypost) => waypost.join('game', { password: 'secret' }))
+
+/** A game of two seats whose state lists its moves. The first to enter is the host. */
+async function startTable() {
+  const team = await startTeam()
+  /** Each call of a move or of `initial`, on any host. */
+  const runs: string[] = []
+
+  const join = (room: Awaited<ReturnType<typeof joinRoom>>) =>
+    team.sdk.joinGame(room, {
+      seats: 2,
+      initial: () => {
+        runs.push('initial')
+        return { words: [] as string[] }
+      },
+      moves: {
+        say(state, word: string) {
+          runs.push(word)
+          return state.words.push(word)
+        },
+        fail(state) {
+          state.words.push('failed')
+          return () => 'A function cannot be sent.'
+        },
+      },
+    })
+
+  const enter = async (userId: string) => {
+    const tab = await team.device(userId).open()
+    const room = await joinRoom(tab)
+    const game = await tab.run(() => join(room))
+
+    const rollbacks: string[][] = []
+    game.on('rollback', ({ words }) => rollbacks.push(words))
+
+    const say = (word: string) => errorCode(game.move('say', word))
+    const seated = () => game.seats.map((peer) => peer?.userId).join()
+    return { tab, room, game, rollbacks, say, seated }
+  }
+
+  return { team, runs, join, enter, ada: await enter('ada'), bob: await enter('bob') }
+}
+
+async function runSample(team: Team, userId: string) {
+  const tab = await team.device(userId).open()
+  const room = await joinRoom(tab)
+  const logged: string[] = []
+  const shown: unknown[] = []
+
+  const body = stripTypeScriptTypes(SAMPLES.game).replace(/^import .*/, '')
+  const sample = new Function('joinGame, room, show, console', `return (async () => {${body}})()`)
+  const show = (state: unknown) => shown.push(state)
+  const log = (line: string) => logged.push(line)
+
+  await tab.run(() => sample(team.sdk.joinGame, room, show, { log }))
+  await expectStatedOutput(SAMPLES.game, logged)
+  return shown
+}
+
+it('plays the sample of the games guide', async () => {
+  const team = await startTeam()
+  const shownToAda = await runSample(team, 'ada')
+  await runSample(team, 'bob')
+
+  expect(shownToAda.at(-1)).toEqual({ round: 3, scores: { ada: 1, bob: 1 } })
+})
+
+it('names a frozen host as the cause, and sends only the later moves to the next', async () => {
+  const { team, runs, ada, bob } = await startTable()
+  await team.advance(10 * SECOND)
+
+  ada.tab.page.suspend()
+  const moves = () => Promise.all(['lost', 'second', 'third'].map(bob.say))
+  expect(await bob.tab.run(moves, 10 * SECOND)).toEqual(['host-changed', 'none', 'none'])
+  expect(runs).toEqual(['initial', 'second', 'third'])
+
+  ada.tab.page.resume()
+  await team.until(() => ada.game.state.words.includes('third'))
+  expect(await ada.tab.run(() => ada.say('back'))).toBe('none')
+  expect(ada.game.state.words.slice(0, 2)).toEqual(['second', 'third'])
+  expect(runs).toEqual([...new Set(runs)])
+})
+
+it('follows a host that steps down during a move, and keeps its seat', async () => {
+  const { team, runs, enter, ada, bob } = await startTable()
+  const cy = await enter('cy')
+
+  // Ada gets Bob's move only after she has reconnected, and so lost her role.
+  ada.tab.page.breakConnections({ page: true, edge: true })
+  const outcomes = await bob.tab.run(() => Promise.all(['one', 'two'].map(bob.say)))
+  await team.advance(5 * SECOND)
+
+  expect([outcomes, runs]).toEqual([
+    ['none', 'none'],
+    ['initial', 'one', 'two'],
+  ])
+  expect([cy.room.host.userId, cy.seated(), cy.rollbacks]).toEqual(['bob', 'ada,bob', []])
+})
+
+it('does not repeat a move whose host has left', async () => {
+  const { team, runs, ada, bob } = await startTable()
+  await ada.tab.run(() => ada.say('kept'))
+
+  ada.tab.start(() => ada.room.close())
+  expect(await bob.tab.run(() => bob.say('lost'))).toBe('host-changed')
+  await bob.tab.run(() => bob.say('next'))
+  await team.advance(10 * SECOND)
+
+  expect(runs).toEqual(['initial', 'kept', 'next'])
+  expect([bob.game.state.words, bob.rollbacks]).toEqual([['kept', 'next'], []])
+})
+
+it('tells a host that played on during an outage that its move was undone', async () => {
+  const { team, ada, bob } = await startTable()
+  await team.advance(10 * SECOND)
+
+  ada.tab.page.refusedUntilMs = Number.POSITIVE_INFINITY
+  ada.tab.page.breakConnections({ page: false, edge: false })
+  await ada.tab.run(() => ada.say('undone'))
+  await bob.tab.run(() => Promise.all(['lost', 'one', 'two'].map(bob.say)))
+
+  ada.tab.device.goOnline()
+  await team.until(() => ada.game.state.words.join() === 'one,two')
+  expect([ada.rollbacks, bob.rollbacks]).toEqual([[['undone']], []])
+})
+
+it("seats a user's newest tab, and gives a free seat to a spectator", async () => {
+  const { team, runs, enter, ada, bob } = await startTable()
+  const cy = await enter('cy')
+  expect(await cy.tab.run(() => cy.say('watching'))).toBe('not-allowed')
+
+  const secondTab = await enter('bob')
+  expect(await secondTab.tab.run(() => secondTab.say('new tab'))).toBe('none')
+  expect(await bob.tab.run(() => bob.say('old tab'))).toBe('not-allowed')
+
+  await secondTab.tab.close()
+  await ada.tab.close()
+  await team.until(() => cy.seated() === 'cy,bob' && bob.game.seats[1]?.isSelf)
+
+  // The stored seats do not keep out someone who comes after everyone has left.
+  await bob.tab.close()
+  await cy.tab.close()
+  const di = await enter('di')
+  expect([di.seated(), di.game.state.words]).toEqual(['di,', ['new tab']])
+  expect(runs).toEqual(['initial', 'new tab'])
+})
+
+it('runs a move once if the host has joined twice, and discards a move that fails', async () => {
+  const { runs, join, ada, bob } = await startTable()
+  await ada.tab.run(() => join(ada.room))
+
+  const reported = vi.spyOn(ada.tab.page, 'uncaught').mockReturnValue()
+  expect(await bob.tab.run(() => errorCode(bob.game.move('fail')))).toBe('declined')
+  expect(reported).toHaveBeenCalledOnce()
+
+  const count = await bob.tab.run(() => bob.game.move('say', 'once'))
+  expectTypeOf(count).toEqualTypeOf<number>()
+  expect([count, runs]).toEqual([1, ['initial', 'once']])
+})
