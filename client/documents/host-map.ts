@@ -17,26 +17,21 @@
 
 import type { Doc, Array as YArray } from 'yjs'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import {
+  decode,
+  type EncodedValues,
+  findStanding,
+  listWrites,
+  readValues,
+  type Write,
+} from '../../protocol/documents/host-writes.ts'
 import { Listeners, type Room } from '../core/index.ts'
 import type { HostMap, HostMapChange, ReadonlyHostMap, SharedDocument } from './api.ts'
 import { checkViewArguments } from './view-arguments.ts'
 
 type AnyValues = Record<string, unknown>
-
-/** Each key's value, encoded as CBOR. */
-type EncodedValues = ReadonlyMap<string, Uint8Array>
-
-interface Write {
-  readonly key: string
-  readonly room: string
-  readonly term: number
-  /** Higher than that of every write to this key that the author had seen. */
-  readonly revision: number
-  /** Encoded as CBOR. A deletion has none, and is kept so that it overrules an earlier host too. */
-  readonly value: Uint8Array | undefined
-}
 
 /**
  * A term is the edge's time at which a host connected, and the edge lets it run this far ahead of
@@ -67,10 +62,10 @@ export function hostMap<Values extends object = Record<string, unknown>>(
   room: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
 ): HostMap<Values>
 /**
- * Without a room, the map is read-only. Use it before a match, offline, or on your server.
+ * Without a room, the map is read-only. Use it before a match, or offline.
  *
  * @example
- * const winners = hostMap(await backend.readDocument('lobby'), 'results').values()
+ * const winners = hostMap(await openDocument(waypost, { room: 'lobby' }), 'results').values()
  */
 export function hostMap<Values extends object = Record<string, unknown>>(
   document: Doc | Pick<SharedDocument, 'doc'>,
@@ -142,58 +137,6 @@ export function hostMap(
     entries: () => [...readAll()].map(([key, value]) => [key, decode(value)]),
     on: createOn(writes),
   }
-}
-
-function listWrites(writes: YArray<unknown>): Write[] {
-  return writes.toArray().filter(isWrite)
-}
-
-function isWrite(element: unknown): element is Write {
-  const { key, room, term, revision, value } = (element ?? {}) as Partial<Write>
-
-  return (
-    typeof key === 'string' &&
-    typeof room === 'string' &&
-    Number.isFinite(term) &&
-    Number.isFinite(revision) &&
-    (value === undefined || value instanceof Uint8Array)
-  )
-}
-
-/** Returns each room's last write to each key under its highest term. */
-function findStanding(writes: Write[]): Write[] {
-  const roomAndKey = ({ room, key }: Write) => JSON.stringify([room, key])
-
-  const standing = new Map<string, Write>()
-  for (const write of writes) {
-    const rival = standing.get(roomAndKey(write))
-    if (rival === undefined || write.term >= rival.term) {
-      standing.set(roomAndKey(write), write)
-    }
-  }
-
-  return writes.filter((write) => standing.get(roomAndKey(write)) === write)
-}
-
-/** Equal revisions keep their order in the Y.Array, which is the same on every device. */
-function readValues(writes: Write[]): EncodedValues {
-  const oldestFirst = findStanding(writes).sort((one, other) => one.revision - other.revision)
-
-  const values = new Map<string, Uint8Array>()
-  for (const { key, value } of oldestFirst) {
-    // A malformed value counts as a deletion.
-    if (value === undefined || tryDecodeCbor(value).length === 0) {
-      values.delete(key)
-    } else {
-      values.set(key, value)
-    }
-  }
-
-  return values
-}
-
-function decode(value: Uint8Array | undefined): unknown {
-  return value && tryDecodeCbor(value)[0]
 }
 
 function listChanges(before: EncodedValues, after: EncodedValues): HostMapChange<AnyValues>[] {

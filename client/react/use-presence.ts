@@ -2,7 +2,7 @@
 // object, such as a name and a cursor position, that all others see.
 
 import { useCallback, useEffect, useMemo, useRef } from 'react'
-import type { Peer, PresenceScope, RoomPeer, RoomSelf } from '../index.ts'
+import type { Contact, Peer, PresenceScope, RoomPeer, RoomSelf } from '../index.ts'
 import { useSelected } from './values.ts'
 
 // These are constants, so that a hook returns the same object in each render.
@@ -98,7 +98,7 @@ export function usePeers<Member extends Peer<object> = RoomPeer, Selected = Memb
   return useSelected(scope, { watch, select: read }) ?? NO_PEERS
 }
 
-function personId({ userId, id }: Pick<Peer, 'userId' | 'id'>): string {
+function personId({ userId, id }: Contact): string {
   return userId ?? id
 }
 

@@ -12,7 +12,7 @@ import { TOKEN_SECRET } from '../support/tokens.ts'
 import { IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
 
 const FUNCTIONS = `import { hostMap } from 'waypost/documents'
-import { createBackend } from 'waypost/server'
+import { createBackend, readHostMap } from 'waypost/server'
 export default {
   async fetch(request, env) {
     const userId = new URL(request.url).searchParams.get('user')
@@ -25,7 +25,7 @@ export default {
 
     const match = { name: 'match', now: Date.now, host: { isSelf: true, term: 1 } }
     await backend.editDocument(userId, (doc) => hostMap(doc, 'results', match).set('final', 'ada'))
-    const wins = hostMap(await backend.readDocument(userId), 'results').values()
+    const wins = [...readHostMap(await backend.readDocument(userId), 'results').values()]
 
     return Response.json({ cards, wins, online: await backend.online(userId) })
   },

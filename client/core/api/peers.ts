@@ -45,11 +45,15 @@ export interface Contact {
  */
 export type To = Contact | PeerId | { readonly userId: string }
 
+/** A `Contact` whose user the edge has named. */
+type PeerContact = Contact & DeclaredUser
+
 /**
  * A snapshot of anyone in a room: one of its `peers`, its `host`, or your own `self`. A peer with
- * several tabs in the room appears once for each tab.
+ * several tabs in the room appears once for each tab. If you declare `Logins` as required, it has a
+ * `userId`.
  */
-export interface Peer<Presence extends object = DeclaredPresence> extends Contact {
+export interface Peer<Presence extends object = DeclaredPresence> extends PeerContact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
   /** True for this very tab, and false for your other tabs. */
@@ -82,13 +86,8 @@ export interface Reachability {
  */
 export type PeerState = 'connected' | 'reconnecting'
 
-/**
- * One of the `peers` of a room or a document: a `Peer` with its `state` and `via`. If you declare
- * `Logins` as required, it has a `userId`.
- */
-export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> &
-  Reachability &
-  DeclaredUser
+/** One of the `peers` of a room or a document: a `Peer` with its `state` and `via`. */
+export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & Reachability
 
 /**
  * One of a room's `peers`, whose `claims` are as certain as its `userId`. That is not so for every
@@ -97,8 +96,11 @@ export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence
 export type RoomMember<Presence extends object = DeclaredPresence> = RoomPeer<Presence> &
   DeclaredLogin
 
-/** Your own entry in a room. */
-export interface RoomSelf<Presence extends object = DeclaredPresence> extends Peer<Presence> {
+/** Your own entry in a room or a document. */
+export interface RoomSelf<Presence extends object = DeclaredPresence>
+  extends Contact,
+    Pick<Peer, 'connectionId' | 'isSelf'> {
+  /** Your own presence, in which required fields are always there. */
   readonly presence: Presence
 }
 
@@ -112,7 +114,7 @@ export interface PresenceScope<Presence extends object = DeclaredPresence>
   readonly peers: readonly RoomPeer<Presence>[]
   /**
    * You, as the others see you. Each change produces a new object. It is undefined in a document
-   * whose client is still starting.
+   * whose client is still starting, and may lack its `userId` until the edge has been reached.
    */
   readonly self: RoomSelf<Presence> | undefined
   /** Your own presence, which the others see as `peer.presence`. */

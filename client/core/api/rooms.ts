@@ -2,7 +2,7 @@
 //
 // An application can declare its own `Presence`, `Channels` and `Logins` by augmenting the module
 // 'waypost'. The `Declared…` types look up those declarations, and are permissive without them. For
-// example, `& DeclaredUser` makes `userId` a required field if the application requires logins.
+// example, `& DeclaredLogin` makes `claims` a required field if every login has them.
 
 import type {
   AnyPresence,
@@ -11,7 +11,6 @@ import type {
   DeclaredMessage,
   DeclaredPresence,
   DeclaredReply,
-  DeclaredUser,
   InitialPresence,
   NameArgument,
   PartialPresence,
@@ -19,6 +18,7 @@ import type {
 import type { ChannelOptions, RoomChannel } from './channels.ts'
 import type { CallOptions, Handle, On } from './handles.ts'
 import type {
+  Contact,
   Peer,
   PresenceEvents,
   PresenceScope,
@@ -50,7 +50,7 @@ export interface Room<Presence extends object = AnyPresence>
    * approved for their user. They get none of your messages, but can use the room's document.
    * Their `userId` is what the edge claims, and has not been verified.
    */
-  readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
+  readonly unapproved: readonly (Pick<Peer, 'connectionId'> & Pick<Contact, 'id' | 'userId'>)[]
   /** Your own entry, with the room's `state`. Each change produces a new object. */
   readonly self: RoomSelf<Presence> & DeclaredLogin & Pick<Handle, 'state'>
   /**
@@ -60,7 +60,7 @@ export interface Room<Presence extends object = AnyPresence>
    * @example
    * if (room.host.isSelf) await room.channel('game').send('start')
    */
-  readonly host: RoomHost<Presence> & DeclaredUser
+  readonly host: RoomHost<Presence>
   /**
    * Returns the edge's time in milliseconds since 1970, which is the same for all peers whatever
    * their devices' clocks say. It is accurate to about the network's latency, and never goes back.
@@ -187,7 +187,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * The room has another host or a new term, because the host left or lost its connection, or the
    * edge restarted. A host that is alone gets it when it loses its connection, and when it is back.
    */
-  host(host: RoomHost<Presence> & DeclaredUser): void
+  host(host: RoomHost<Presence>): void
   /**
    * Some of the peer's room-wide messages may have been lost, because this client was disconnected
    * for too long or fell too far behind. `peer` is undefined if we cannot tell whose

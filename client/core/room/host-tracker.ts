@@ -12,7 +12,7 @@
 
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
-import type { Fields, RoomHost } from '../api.ts'
+import type { Contact, Fields, RoomHost } from '../api.ts'
 import { type Endpoint, isServerUser, toContact } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
 
@@ -102,7 +102,9 @@ export class HostTracker {
       // `onMemberLeft` is about to be called for it, and causes another election.
       if (elected !== undefined) {
         this.#connection.hostId = connectionId
-        this.#setHost({ ...toContact(elected), connectionId, isSelf, term })
+        // The public type also has the fields that the application has declared for its users.
+        const contact = toContact(elected) as Pick<RoomHost, keyof Contact>
+        this.#setHost({ ...contact, connectionId, isSelf, term })
       }
     }
   }

@@ -249,8 +249,7 @@ export class RoomView implements ApplicationView {
   #announceHost(host: RoomHost<Fields>): void {
     queueMicrotask(() => {
       if (this.hostTracker.host === host && this.state !== 'closed') {
-        // The public type also has the fields that the application has declared for its users.
-        this.shared.emit('host', host as Room<Fields>['host'])
+        this.shared.emit('host', host)
       }
     })
   }

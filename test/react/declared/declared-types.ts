@@ -104,6 +104,8 @@ export function plainErrors(waypost: Waypost, room: Room): void {
 export function users(room: Room, notes: SharedDocument): void {
   expectTypeOf(room.self.userId).toBeString()
   expectTypeOf(room.host.userId).toBeString()
+  expectTypeOf<Peer['userId']>().toBeString()
+  expectTypeOf<NonNullable<typeof notes.self>['userId']>().toBeNullable()
   expectTypeOf(room.everyone.map(({ userId }) => userId)).toEqualTypeOf<string[]>()
   room.on('update', (peer) => expectTypeOf(peer.userId).toBeString())
   room.channel('chat').on('message', (_, { from }) => expectTypeOf(from.userId).toBeString())

@@ -1,0 +1,18 @@
+// Tests that a server reads the same entries from a `hostMap` as the players do.
+
+import { expect, it } from 'vitest'
+import * as Y from 'yjs'
+import { hostMap } from '../../client/documents/index.ts'
+import { readHostMap } from '../../client/server/index.ts'
+
+it('lists the values that hosts have set, without those that they have deleted', () => {
+  const doc = new Y.Doc()
+  const room = { name: 'match', now: () => 1, host: { isSelf: true, term: 1 } }
+  const results = hostMap(doc, 'results', room)
+
+  results.set('final', { winner: 'ada' })
+  results.set('cancelled', { winner: 'bob' })
+  results.delete('cancelled')
+
+  expect([...readHostMap(doc, 'results')]).toEqual([['final', { winner: 'ada' }]])
+})
