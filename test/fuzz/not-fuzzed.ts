@@ -19,6 +19,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/base/read-stream.ts',
     'protocol/core/room/key/crypto/frame-cipher.ts',
     'protocol/dag/crypto/wire.ts#decodeValue',
+    'protocol/documents/host-writes.ts',
     'protocol/mail/crypto/decryption.ts',
     'protocol/mail/crypto/introduction.ts',
     'protocol/mail/crypto/layout.ts',
