@@ -33,6 +33,7 @@ export {
   useConversation,
   useDocument,
   useDocuments,
+  useGame,
   useHost,
   useListener,
   useMailHistory,

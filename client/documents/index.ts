@@ -27,10 +27,9 @@ import type {
 } from './api.ts'
 import { openWhileConnecting } from './early-opening.ts'
 import type { Game, GameMove, GameOptions } from './game/api.ts'
-import { startGame } from './game/join-game.ts'
 import type { Rules } from './game/judge.ts'
 import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
-import { loadCalls, preloadCalls, waitWithin } from './load.ts'
+import { loadCalls, loadGame, preloadCalls, waitWithin } from './load.ts'
 
 export type {
   DocumentEvents,
@@ -148,8 +147,9 @@ export function joinGame<
   Moves extends Record<string, GameMove<State, Presence>>,
   Presence extends object = DeclaredPresence,
 >(room: Room<Presence>, options: GameOptions<State, Moves>): Promise<Game<State, Moves, Presence>>
-export function joinGame(room: Room<Fields>, options: Rules): Promise<unknown> {
-  return startGame(room, options, (limits) => openDocument(room, limits))
+export async function joinGame(room: Room<Fields>, options: Rules): Promise<unknown> {
+  const { result: game, remaining } = await waitWithin('joinGame', options, loadGame)
+  return game.startGame(room, remaining, (limits) => openDocument(room, limits))
 }
 
 /**

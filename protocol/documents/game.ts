@@ -10,8 +10,14 @@
  */
 const HISTORY_LENGTH_MAX = 16
 
-/** How many writes of each host a state is built on, oldest host first. */
-export type History = readonly { readonly term: number; readonly writes: number }[]
+/** Identifies a state: the term of the host that wrote it, and how often that host had written. */
+export interface Version {
+  readonly term: number
+  readonly writes: number
+}
+
+/** The last version by each host that a state is built on, oldest host first. */
+export type History = readonly Version[]
 
 export interface StoredState {
   readonly state: unknown
@@ -69,6 +75,11 @@ export function extendHistory(history: History, term: number): History {
   return [...others, { term, writes }].slice(-HISTORY_LENGTH_MAX)
 }
 
+/** True if a state with this history is that version, or is built on it. */
+export function includesVersion(history: History, version: Version): boolean {
+  return history.some(({ term, writes }) => term === version.term && writes >= version.writes)
+}
+
 /** True if the state that replaces `before` was not built on the last write of `before`. */
 export function isRollback(before: History, after: History): boolean {
   const last = before.at(-1)
@@ -76,9 +87,9 @@ export function isRollback(before: History, after: History): boolean {
     return false
   }
 
-  const inherited = after.find(({ term }) => term === last.term)
-  const mayBeForgotten = after.length >= HISTORY_LENGTH_MAX
-  return inherited === undefined ? !mayBeForgotten : inherited.writes < last.writes
+  const isHostListed = after.some(({ term }) => term === last.term)
+  const mayBeForgotten = !isHostListed && after.length >= HISTORY_LENGTH_MAX
+  return !includesVersion(after, last) && !mayBeForgotten
 }
 
 // A modified client can store anything. What is malformed counts as missing, and the host replaces
@@ -86,10 +97,14 @@ export function isRollback(before: History, after: History): boolean {
 
 export function toStoredState(value: unknown): StoredState | undefined {
   const { history } = (value ?? {}) as Partial<StoredState>
-  const isEntry = (host: History[number]) =>
-    Number.isFinite(host?.term) && Number.isFinite(host.writes)
+  const isValid = Array.isArray(history) && history.length > 0 && history.every(isVersion)
 
-  return Array.isArray(history) && history.every(isEntry) ? (value as StoredState) : undefined
+  return isValid ? (value as StoredState) : undefined
+}
+
+export function isVersion(value: unknown): value is Version {
+  const { term, writes } = (value ?? {}) as Partial<Version>
+  return Number.isFinite(term) && Number.isFinite(writes)
 }
 
 export function toSeats(value: unknown): readonly Seat[] {

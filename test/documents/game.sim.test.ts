@@ -2,7 +2,15 @@
 
 import { stripTypeScriptTypes } from 'node:module'
 import { expect, expectTypeOf, it, vi } from 'vitest'
-import { errorCode, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
+import { DEPTH_MAX } from '../../protocol/core/base/cbor-format.ts'
+import {
+  errorCode,
+  SECOND,
+  startTeam,
+  type Tab,
+  type TabOptions,
+  type Team,
+} from '../sim/clients/team.ts'
 import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
 
 const joinRoom = (tab: Tab) => tab.run((waypost) => waypost.join('game', { password: 'secret' }))
@@ -29,11 +37,15 @@ async function startTable() {
           state.words.push('failed')
           return () => 'A function cannot be sent.'
         },
+        nest(state, depth: number) {
+          state.words.push('nested')
+          return Array.from({ length: depth }).reduce((inner) => [inner], 0)
+        },
       },
     })
 
-  const enter = async (userId: string) => {
-    const tab = await team.device(userId).open()
+  const enter = async (userId: string, options?: TabOptions) => {
+    const tab = await team.device(userId).open(options)
     const room = await joinRoom(tab)
     const game = await tab.run(() => join(room))
 
@@ -163,4 +175,62 @@ it('runs a move once if the host has joined twice, and discards a move that fail
   const count = await bob.tab.run(() => bob.game.move('say', 'once'))
   expectTypeOf(count).toEqualTypeOf<number>()
   expect([count, runs]).toEqual([1, ['initial', 'once']])
+})
+
+it('resolves a move only once the state shows it', async () => {
+  const { ada, bob } = await startTable()
+  const sayAndLook = (word: string) => bob.say(word).then(() => bob.game.state.words.includes(word))
+
+  // Ada's own moves use up her rate of live edits, so her replies overtake the state.
+  for (let afterMs = 0; afterMs < 400; afterMs += 8) {
+    ada.tab.start(() => ada.say('busy'), afterMs)
+  }
+
+  const shown = await bob.tab.run(() => Promise.all([...'abcde'].map(sayAndLook)))
+  expect(shown).not.toContain(false)
+})
+
+it('declines a move that makes the state too large, and plays on', async () => {
+  const { ada, bob } = await startTable()
+  vi.spyOn(ada.tab.page, 'uncaught').mockReturnValue()
+
+  const outcomes = await bob.tab.run(() => Promise.all(['x'.repeat(70_000), 'next'].map(bob.say)))
+  expect([outcomes, ada.game.state.words.length]).toEqual([['declined', 'none'], 1])
+})
+
+it('does not count a move whose reply cannot be sent', async () => {
+  const { ada, bob } = await startTable()
+  vi.spyOn(ada.tab.page, 'uncaught').mockReturnValue()
+
+  // The deepest result can be encoded by itself, but not inside a reply.
+  let succeeded = 0
+  for (const depth of [DEPTH_MAX - 2, DEPTH_MAX - 1, DEPTH_MAX, DEPTH_MAX + 1]) {
+    const outcome = await bob.tab.run(() => errorCode(bob.game.move('nest', depth)))
+    succeeded += Number(outcome === 'none')
+  }
+
+  expect(ada.game.state.words).toHaveLength(succeeded)
+})
+
+it('gives no seat to a read-only peer', async () => {
+  const { team, enter, ada, bob } = await startTable()
+  await enter('eve', { access: { readOnly: ['game'] } })
+  await enter('cy')
+
+  await bob.tab.close()
+  await team.advance(SECOND)
+  expect(ada.seated()).toBe('ada,cy')
+})
+
+it('keeps the state and the seats through a restart of the edge', async () => {
+  const { team, runs, enter, ada, bob } = await startTable()
+  const cy = await enter('cy')
+  await bob.tab.run(() => bob.say('before'))
+
+  team.edge.restart(3 * SECOND)
+  await team.advance(20 * SECOND)
+
+  expect(await ada.tab.run(() => ada.say('after'))).toBe('none')
+  expect([ada.game.state.words, cy.seated()]).toEqual([['before', 'after'], 'ada,bob'])
+  expect([runs, bob.rollbacks]).toEqual([['initial', 'before', 'after'], []])
 })

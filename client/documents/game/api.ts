@@ -13,7 +13,8 @@ export interface GameOptions<State, Moves> extends CallOptions {
   readonly moves: Moves
   /**
    * The number of players. Peers are seated as they arrive, and the others watch until a player
-   * leaves. A user has one seat, and plays in their newest tab. By default, every tab may move.
+   * leaves. A read-only peer gets no seat. A user has one seat, and plays in their newest tab. By
+   * default, every tab may move.
    */
   readonly seats?: number
 }
@@ -48,13 +49,13 @@ export interface Game<
    */
   readonly seats: readonly (Room<Presence>['everyone'][number] | undefined)[]
   /**
-   * Has the host run a move, at most once, and resolves with its result, which can arrive before
-   * the new `state`. Your moves are sent one at a time, and go to the next host if theirs has
+   * Has the host run a move, at most once, and resolves with its result once `state` shows the
+   * move. Your moves are sent one at a time, and go to the next host if theirs has
    * stepped down. The default timeout of 30 seconds outlasts the replacement of a frozen host.
    *
    * @throws {WaypostError} `host-changed` if the host left or froze without answering, so that the
    * move may or may not count. `not-allowed` if this tab has no seat, and `declined` if the move
-   * threw.
+   * threw, or its state or result exceeds 60 KiB.
    * @example
    * const game = await joinGame(room, {
    *   initial: () => ({ total: 0 }),

@@ -10,45 +10,61 @@ import {
   toSeats,
   toStoredState,
 } from '../../../protocol/documents/game.ts'
-import { type CallOptions, checkOptions, Listeners, within } from '../../core/index.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  getApplicationRoom,
+  Listeners,
+  logToConsole,
+  within,
+} from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { hostMap } from '../host-map.ts'
 import { Judge, type Rules } from './judge.ts'
-import { sendMove } from './send-move.ts'
-import { GAME_NAME, type Table } from './table.ts'
+import { sendMove, waitUntilShown } from './send-move.ts'
+import { GAME_NAME, type Table, waitForState } from './table.ts'
 
 type OpenDocument = (options: CallOptions) => Promise<SharedDocument>
 
 export async function startGame(room: Table['room'], rules: Rules, openDocument: OpenDocument) {
-  checkArguments(room, rules)
+  const access = getApplicationRoom(room, 'joinGame')
+  checkRules(rules)
 
   const { timeoutMs = DEFAULT_TIMEOUT_MS } = rules
-  const limits = { timeoutMs, signal: rules.signal, closed: room.signal }
+  const timeoutError = () =>
+    new WaypostError('timeout', `joinGame did not finish in ${timeoutMs} ms`, {
+      hint: 'The edge may be unreachable, or the host may be read-only or not have called `joinGame()`.',
+    })
+  const limits = { timeoutMs, signal: rules.signal, closed: room.signal, timeoutError }
 
   return within('joinGame', limits, async (signal) => {
     const document = await openDocument({ signal, timeoutMs })
 
     try {
-      const table: Table = { room, document, stored: hostMap(document, GAME_NAME, room) }
+      const table: Table = { room, access, document, stored: hostMap(document, GAME_NAME, room) }
       const judge = new Judge(table, rules)
       await Promise.all([document.sync({ signal, timeoutMs }), judge.update()])
 
-      const first = await waitForState(table, AbortSignal.any([signal, document.signal]))
+      // In a new game, a player has to wait until the host has written the first state.
+      const ended = AbortSignal.any([signal, document.signal])
+      const first = await waitForState(table, () => true, ended)
+
       return createGame(table, rules, first)
     } catch (error) {
-      await document.close()
+      // The caller needs to know why joining has failed, and not why closing has.
+      await document.close().catch(logToConsole)
       throw error
     }
   })
 }
 
-function checkArguments(room: Table['room'], rules: Rules): void {
-  if (typeof room?.now !== 'function') {
-    throw new TypeError('joinGame: the first argument must be the result of `await waypost.join()`')
-  }
-
+function checkRules(rules: Rules): void {
   checkOptions('joinGame', rules, ['initial', 'moves', 'seats', 'timeoutMs', 'signal'])
-  if (typeof rules?.initial !== 'function' || typeof rules.moves !== 'object') {
+  if (
+    typeof rules?.initial !== 'function' ||
+    typeof rules.moves !== 'object' ||
+    rules.moves === null
+  ) {
     throw new TypeError('joinGame: pass a function as `initial`, and an object as `moves`')
   }
 
@@ -56,25 +72,6 @@ function checkArguments(room: Table['room'], rules: Rules): void {
   if (!Number.isInteger(seats) || seats < 1) {
     throw new RangeError('joinGame: seats must be a positive integer')
   }
-}
-
-/** In a new game, a player has to wait until the host has written the first state. */
-function waitForState({ stored }: Table, signal: AbortSignal): Promise<StoredState> {
-  signal.throwIfAborted()
-
-  const { promise, resolve, reject } = Promise.withResolvers<StoredState>()
-  const check = () => {
-    const current = toStoredState(stored.get('state'))
-    if (current !== undefined) {
-      resolve(current)
-    }
-  }
-
-  signal.addEventListener('abort', () => reject(signal.reason))
-  const stop = stored.on('change', check)
-  check()
-
-  return promise.finally(stop)
 }
 
 function createGame(table: Table, rules: Rules, first: StoredState) {
@@ -124,7 +121,9 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
   }
 }
 
-function createMove({ room, document }: Table, { moves }: Rules) {
+function createMove(table: Table, { moves }: Rules) {
+  const { room, document } = table
+
   // A move that has to be repeated must not be overtaken by the next one.
   const queue = new SerialQueue()
 
@@ -145,8 +144,11 @@ function createMove({ room, document }: Table, { moves }: Rules) {
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
     const limits = { ...options, timeoutMs, closed: document.signal, timeoutError }
 
-    return within('move', limits, (signal) =>
-      queue.run(() => sendMove(room, request, { signal, timeoutMs })),
-    )
+    return within('move', limits, async (signal) => {
+      const done = await queue.run(() => sendMove(room, request, { signal, timeoutMs }))
+      await waitUntilShown(table, done, signal)
+
+      return done.result
+    })
   }
 }

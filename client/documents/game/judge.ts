@@ -3,17 +3,26 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
 import {
   assignSeats,
   extendHistory,
-  type History,
   type StoredState,
   toSeats,
   toStoredState,
+  type Version,
 } from '../../../protocol/documents/game.ts'
 import { type Contact, type Fields, logToConsole, type RoomPeer } from '../../core/index.ts'
 import type { GameMove, GameOptions } from './api.ts'
-import { GAME_NAME, type MoveReply, type MoveRequest, onReplaced, type Table } from './table.ts'
+import {
+  type DoneReply,
+  GAME_NAME,
+  type MoveReply,
+  type MoveRequest,
+  onReplaced,
+  type Table,
+} from './table.ts'
 
 export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields>>>
 
@@ -24,7 +33,23 @@ export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields
 const claimedRequests = /* @__PURE__ */ new WeakSet<object>()
 
 const playerOf = ({ userId, id }: Contact) => userId ?? id
-const encode = (value: unknown) => encodeCbor([value], "joinGame: a state or a move's result")
+
+/**
+ * Each move stores and sends the whole state. Up to this size, it fits into a live frame, and so
+ * reaches the players at once. A move that exceeds it is declined. The same limit serves for
+ * replies.
+ */
+const VALUE_BYTES_MAX = 60 * KIB
+
+function encode(value: unknown, what: string): Uint8Array {
+  const bytes = encodeCbor([value], `joinGame: ${what}`)
+  if (bytes.length > VALUE_BYTES_MAX) {
+    const problem = `joinGame: the ${what} has ${bytes.length} bytes; ${VALUE_BYTES_MAX} are allowed`
+    throw new WaypostError('too-large', problem)
+  }
+
+  return bytes
+}
 
 export class Judge {
   readonly #table: Table
@@ -114,19 +139,23 @@ export class Judge {
   }
 
   #prepareTable(): void {
-    const { room, stored } = this.#table
+    const { room, access, stored } = this.#table
     if (toStoredState(stored.get('state')) === undefined) {
-      this.#write(this.#rules.initial(), [])
+      const state = this.#rules.initial()
+      encode(state, 'state') // This throws if it is too large.
+      stored.set('state', { state, history: extendHistory([], room.host.term) })
     }
 
-    const present = room.everyone.map((peer) => ({
-      player: playerOf(peer),
-      connectionId: peer.connectionId,
-    }))
+    // A read-only peer could not move, so it only watches.
+    const senders = access.members.filter((member) => access.findSender(member) !== undefined)
+    const senderIds = new Set(senders.map(({ connectionId }) => connectionId))
+    const present = room.everyone
+      .filter(({ isSelf, connectionId }) => isSelf || senderIds.has(connectionId))
+      .map((peer) => ({ player: playerOf(peer), connectionId: peer.connectionId }))
 
     const before = toSeats(stored.get('seats'))
     const seats = assignSeats(before, present, this.#rules.seats ?? 0)
-    if (!equalBytes(encode(seats), encode(before))) {
+    if (!equalBytes(encodeCbor(seats, 'seats'), encodeCbor(before, 'seats'))) {
       stored.set('seats', seats)
     }
   }
@@ -152,36 +181,36 @@ export class Judge {
       return { kind: 'no-seat' }
     }
 
-    return { kind: 'done', result: this.#runMove(request, from) }
+    return this.#runMove(request, from)
   }
 
-  #runMove([name, argument]: MoveRequest, from: RoomPeer<Fields>): unknown {
+  #runMove([name, argument]: MoveRequest, from: RoomPeer<Fields>): DoneReply {
+    const { room, stored } = this.#table
     const { moves } = this.#rules
     if (!Object.hasOwn(moves, name)) {
       throw new TypeError('joinGame: a player has sent a move that is not in `moves`')
     }
 
     // This is a copy, so a move that throws leaves no trace.
-    const { state, history } = this.#table.stored.get('state') as StoredState
-    const before = encode(state)
+    const { state, history } = stored.get('state') as StoredState
+    const before = encodeCbor([state], 'state')
 
     const result = moves[name]?.(state, argument as never, { from, player: playerOf(from) })
     if (result instanceof Promise) {
       throw new TypeError(`joinGame: the move '${name}' must not be async`)
     }
 
-    // A result that cannot be sent fails the move, so it must do that before the move counts.
-    encode(result)
+    const hasChanged = !equalBytes(encode(state, 'state'), before)
+    const nextHistory = hasChanged ? extendHistory(history, room.host.term) : history
+    const reply: DoneReply = { kind: 'done', result, version: nextHistory.at(-1) as Version }
 
-    if (!equalBytes(encode(state), before)) {
-      this.#write(state, history)
+    // A reply that cannot be sent fails the move, so it must do that before the move counts.
+    encode(reply, 'reply')
+
+    if (hasChanged) {
+      stored.set('state', { state, history: nextHistory })
     }
 
-    return result
-  }
-
-  #write(state: unknown, history: History): void {
-    const { room, stored } = this.#table
-    stored.set('state', { state, history: extendHistory(history, room.host.term) })
+    return reply
   }
 }

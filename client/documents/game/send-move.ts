@@ -1,9 +1,22 @@
 // The player's side of a move. We repeat a move only after a `not-host` reply, which proves that it
 // has not run. A host that is replaced without answering may have run it, so that is an error.
+//
+// The reply and the new state travel separately, and the state can be lost with its host. A move
+// therefore resolves only once our own state shows it. If it is undone later, we see the rollback.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
+import { includesVersion, isVersion, type StoredState } from '../../../protocol/documents/game.ts'
 import { type Alarm, nowMs, setAlarm } from '../../core/index.ts'
-import { GAME_NAME, type MoveReply, type MoveRequest, onReplaced, type Table } from './table.ts'
+import {
+  type DoneReply,
+  GAME_NAME,
+  type MoveReply,
+  type MoveRequest,
+  onReplaced,
+  type Table,
+  waitForState,
+} from './table.ts'
 
 /**
  * Peers learn of a new host at slightly different times, so after `not-host` we wait this long for
@@ -25,18 +38,26 @@ interface Limits {
   readonly timeoutMs: number
 }
 
-/** Resolves with the move's result. */
+type Host = Table['room']['host']
+
+interface DoneMove extends DoneReply {
+  /** The host that has run the move. */
+  readonly host: Host
+}
+
+/** Resolves once a host has run the move. */
 export async function sendMove(
   room: Table['room'],
   request: MoveRequest,
   limits: Limits,
-): Promise<unknown> {
+): Promise<DoneMove> {
   for (;;) {
     limits.signal.throwIfAborted()
 
-    const reply = await askHost(room, request, limits)
-    if (reply?.kind === 'done') {
-      return reply.result
+    const { host } = room
+    const reply = await askHost(room, host, request, limits)
+    if (reply?.kind === 'done' && isVersion(reply.version)) {
+      return { ...reply, host }
     }
 
     if (reply?.kind === 'no-seat') {
@@ -49,17 +70,38 @@ export async function sendMove(
       throw new WaypostError('declined', "move: the host's reply is malformed")
     }
 
-    await new Promise<void>((resolve) => setAlarm(nowMs() + RETRY_DELAY_MS, resolve))
+    await sleep(RETRY_DELAY_MS, limits.signal)
   }
 }
 
 /** A modified host can reply with anything. */
-async function askHost(
+function askHost(
   room: Table['room'],
+  host: Host,
   request: MoveRequest,
   { signal, timeoutMs }: Limits,
 ): Promise<MoveReply | undefined> {
-  const { host } = room
+  const channel = room.channel<MoveRequest, MoveReply>(GAME_NAME)
+
+  return whileHostStays(room, host, signal, (ended) =>
+    channel.request(request, { to: host, timeoutMs, signal: ended }),
+  )
+}
+
+/** Resolves once our copy of the state includes the move. */
+export function waitUntilShown(table: Table, { host, version }: DoneMove, signal: AbortSignal) {
+  const isIncluded = ({ history }: StoredState) => includesVersion(history, version)
+
+  return whileHostStays(table.room, host, signal, (ended) => waitForState(table, isIncluded, ended))
+}
+
+/** Waits for something that a host owes us, and gives up if that host is replaced. */
+async function whileHostStays<Result>(
+  room: Table['room'],
+  host: Host,
+  signal: AbortSignal,
+  wait: (ended: AbortSignal) => Promise<Result>,
+): Promise<Result> {
   const givenUp = new AbortController()
 
   let alarm: Alarm | undefined
@@ -68,11 +110,7 @@ async function askHost(
   })
 
   try {
-    return await room.channel<MoveRequest, MoveReply>(GAME_NAME).request(request, {
-      to: host,
-      timeoutMs,
-      signal: AbortSignal.any([signal, givenUp.signal]),
-    })
+    return await wait(AbortSignal.any([signal, givenUp.signal]))
   } catch (cause) {
     const hasLeft = (cause as WaypostError).code === 'peer-unreachable' && room.host !== host
     if (hasLeft || givenUp.signal.aborted) {

@@ -1,7 +1,13 @@
 // What the two sides of a game share: the host's (judge.ts) and the player's (send-move.ts).
 
-import type { Seat, StoredState } from '../../../protocol/documents/game.ts'
-import type { Fields, Room } from '../../core/index.ts'
+import { orAborted } from '../../../protocol/core/base/promises.ts'
+import {
+  type Seat,
+  type StoredState,
+  toStoredState,
+  type Version,
+} from '../../../protocol/documents/game.ts'
+import type { Fields, Room, RoomAccess } from '../../core/index.ts'
 import type { HostMap, SharedDocument } from '../api.ts'
 
 /** The name of the game's channel, and of its `hostMap`. */
@@ -9,26 +15,61 @@ export const GAME_NAME = 'waypost/game'
 
 export type MoveRequest = readonly [name: string, argument: unknown]
 
+export interface DoneReply {
+  readonly kind: 'done'
+  readonly result: unknown
+  /** The version of the state after the move. */
+  readonly version: Version
+}
+
 export type MoveReply =
-  | { readonly kind: 'done'; readonly result: unknown }
+  | DoneReply
   /** With these two, the move has not run. */
   | { readonly kind: 'not-host' | 'no-seat' }
 
 export interface Table {
   readonly room: Room<Fields>
+  /** Has the rights of the room's members. */
+  readonly access: Pick<RoomAccess, 'members' | 'findSender'>
   /** Closes with the room, and ends the game. */
   readonly document: Pick<SharedDocument, 'role' | 'signal' | 'sync'>
   readonly stored: HostMap<{ state: StoredState; seats: readonly Seat[] }>
 }
 
-/** Calls back when `room.host` is no longer `host`. Returns a function that stops watching. */
+/** Resolves with the first stored state that is wanted, which may be the current one. */
+export function waitForState(
+  { stored }: Table,
+  isWanted: (current: StoredState) => boolean,
+  signal: AbortSignal,
+): Promise<StoredState> {
+  const { promise, resolve } = Promise.withResolvers<StoredState>()
+  const check = () => {
+    const current = toStoredState(stored.get('state'))
+    if (current !== undefined && isWanted(current)) {
+      resolve(current)
+    }
+  }
+
+  const stop = stored.on('change', check)
+  check()
+
+  return orAborted(promise, signal).finally(stop)
+}
+
+/**
+ * Calls back when `room.host` is no longer `host`, which may be at once. Returns a function that
+ * stops watching.
+ */
 export function onReplaced(room: Table['room'], host: unknown, callback: () => void): () => void {
-  const stop = room.on('host', () => {
+  const check = () => {
     if (room.host !== host) {
       stop()
       callback()
     }
-  })
+  }
+
+  const stop = room.on('host', check)
+  check()
 
   return stop
 }
