@@ -29,6 +29,7 @@ function App({
   const statuses = [
     hooks.useWaypost(edge, options)[1],
     hooks.useTopic(waypost, 'news')[1],
+    hooks.useGame(room, { initial: () => ({}), moves: {} })[1],
     roomStatus,
     notesStatus,
     agreementStatus,
