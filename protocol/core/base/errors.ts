@@ -54,6 +54,7 @@ type FeatureCode =
   | 'not-found'
   | 'not-uploaded'
   | 'unsent-work'
+  | 'host-changed'
 
 /** Codes for problems with an identity or a user. These errors bring their own hints too. */
 type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices' | 'key-changed'

@@ -22,6 +22,7 @@ export {
   dismissDocument,
   fields,
   getAwareness,
+  joinGame,
   listDocuments,
   openDocument,
   openMailHistory,
