@@ -8,7 +8,7 @@ import type { LogClient } from '../../durable-objects/documents/log-client.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import type { DocumentRole } from '../../protocol/documents/entry.ts'
+import { type DocumentRole, encodeLogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
@@ -56,6 +56,27 @@ it("ignores a reader's live edits, with or without a signature", async () => {
 
   expect([ada, bob].map(isFooled)).toEqual([false, false])
 })
+
+it.each([
+  { role: 'read', deniedRights: 0, appended: 0 },
+  { role: 'write', deniedRights: DENIED.send, appended: 0 },
+  { role: 'write', deniedRights: 0, appended: 1 },
+] as const)(
+  'the edge appends $appended edits for the role $role with the denied rights $deniedRights',
+  async ({ role, deniedRights, appended }) => {
+    const { document, edge, eve } = await create(role)
+    const { membership, logSync } = replicaOf(eve)
+    for (const socket of edge.server.clients) {
+      socket.deniedRights = () => deniedRights
+    }
+
+    const edit = await membership.sign('edit', await keysOf(eve).seal('edit', forbiddenUpdate()))
+    logSync.send(documentFrame('append', 0, encodeLogEntry(edit)))
+    await document.pass(1_000)
+
+    expect(edge.server.log.head.seq).toBe(appended)
+  },
+)
 
 it("shows a writer's keystrokes to a reader before they are in the log", async () => {
   const { document, edge, ada, bob, eve, changeRole } = await create('write')
