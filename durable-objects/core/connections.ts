@@ -48,7 +48,7 @@ interface ConnectionCallbacks {
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
   onPeerBanned(peer: Uint8Array): void
   /** Called when a renewal has changed the member's claims or its rights. */
-  onAccessChanged(connection: Connection, lease: Lease): void
+  onAccessChanged(connection: Connection, lease: Lease, previous: Lease): void
   /** Called when a user is revoked, and again once their revoked sockets have been closed. */
   onRevoked(user: RevokedUser): void
 }

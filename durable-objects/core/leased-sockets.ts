@@ -25,7 +25,7 @@ export interface LeaseOptions<State> extends Omit<SocketOptions<State>, 'store'>
   /** Called after each renewal of the socket's lease. */
   onRenewed?(socket: WebSocket): void
   /** Called when a renewal has changed the socket's claims or its rights. */
-  onAccessChanged?(state: State, lease: Lease): void
+  onAccessChanged?(state: State, lease: Lease, previous: Lease): void
   /** Called when a user is revoked, and again once their revoked sockets have been closed. */
   onRevoked?(user: RevokedUser): void
 }
@@ -170,7 +170,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.#options.onRenewed?.(socket)
 
     if (!haveSameAccess(current, next)) {
-      this.#options.onAccessChanged?.(state, next)
+      this.#options.onAccessChanged?.(state, next, current)
     }
 
     return 'renewed'

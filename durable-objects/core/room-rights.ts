@@ -9,6 +9,7 @@ import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { RoomInput } from '../../protocol/core/room/server/host-interface.ts'
 import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { type Connection, type Connections, encodeAccessFrame } from './connections.ts'
 import type { BanTest, Refusal } from './feature.ts'
@@ -52,10 +53,18 @@ export class RoomRights {
   }
 
   /** Tells everyone that a renewal has changed a member's rights. This is a batch of its own. */
-  announceChange(connection: Connection, lease: Lease): void {
+  applyChange(connection: Connection, lease: Lease, previous: Lease): void {
     this.#batcher.begin(Date.now())
     this.#batcher.broadcast(encodeAccessFrame(connection.member, lease))
     this.#batcher.end()
+
+    // The right to send decides a member's rank in the choice of a host. With its old term, a
+    // promoted member would outrank the current host, so we make it reconnect, which keeps its
+    // membership and gives it a new term (protocol/core/room/host-election.ts).
+    const changedRights = lease.denied ^ previous.denied
+    if ((changedRights & DENIED.send) !== 0) {
+      this.#connections.sockets.close(connection.socket, 'lease-ended')
+    }
   }
 
   /** Bans the matching members, both the connected ones and those that have no socket right now. */

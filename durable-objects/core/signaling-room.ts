@@ -64,7 +64,8 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#connections = new Connections(ctx, env, {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
-      onAccessChanged: (connection, lease) => this.#rights.announceChange(connection, lease),
+      onAccessChanged: (connection, lease, previous) =>
+        this.#rights.applyChange(connection, lease, previous),
       // The user's sockets are checked separately. This bans its members that have none right now.
       onRevoked: (user) => this.#rights.banAbsentDevices(user),
     })

@@ -222,6 +222,17 @@ it('gives no seat to a read-only peer', async () => {
   expect(ada.seated()).toBe('ada,cy')
 })
 
+it('runs moves although a read-only peer has been in the room for the longest time', async () => {
+  const { team, enter, ada, bob } = await startTable()
+  await enter('eve', { access: { readOnly: ['game'] } })
+  const cy = await enter('cy')
+
+  await ada.tab.close()
+  await bob.tab.close()
+  await team.advance(SECOND)
+  expect(await cy.tab.run(() => cy.say('hello'))).toBe('none')
+})
+
 it('keeps the state and the seats through a restart of the edge', async () => {
   const { team, runs, enter, ada, bob } = await startTable()
   const cy = await enter('cy')

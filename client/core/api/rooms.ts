@@ -56,6 +56,7 @@ export interface Room<Presence extends object = AnyPresence>
   /**
    * The peer that has been connected to the room for the longest time, which may be you. Let it do
    * whatever only one peer should do, such as running a game. The `host` event reports changes.
+   * A read-only peer is the host only while no connected peer may send.
    *
    * @example
    * if (room.host.isSelf) await room.channel('game').send('start')
@@ -149,6 +150,7 @@ export interface RoomHost<Presence extends object = DeclaredPresence> extends Pe
    * Higher than the term of any earlier host of the room, even after the edge has restarted. Terms
    * are not consecutive. A database can compare them, to ignore a host that has been replaced and
    * does not know it yet. Everyone knows the term, so check `from` to see who sent a message.
+   * A read-only host only stands in: it may repeat the last term, and peers may see different ones.
    */
   readonly term: number
   /**
@@ -184,8 +186,9 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
   /** `room.unapproved` has changed. */
   unapproved(): void
   /**
-   * The room has another host or a new term, because the host left or lost its connection, or the
-   * edge restarted. A host that is alone gets it when it loses its connection, and when it is back.
+   * The room has another host or a new term, because the host left, lost its connection or was
+   * read-only, or the edge restarted. A host that is alone gets it when it loses its connection,
+   * and when it is back.
    */
   host(host: RoomHost<Presence>): void
   /**

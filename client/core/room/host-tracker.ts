@@ -1,6 +1,7 @@
 // Keeps `room.host` up to date. The *host* is the member that has been connected for the longest
-// time, and its *term* is the time at which it connected. This class reports each member's time to
-// protocol/core/room/host-election.ts, and turns the result into the object for the application.
+// time, preferably one that may send, and its *term* is the time at which it connected. This class
+// reports each member's time to protocol/core/room/host-election.ts, and turns the result into the
+// object for the application.
 //
 // The election hears of a lost socket in three ways:
 //
@@ -10,8 +11,10 @@
 //   disconnected  The edge has noticed a member's loss. That takes about five seconds if a link is
 //                 waiting for the host and so has it probed, and otherwise up to 40.
 
+import { lacks } from '../../../protocol/core/room/client/member-access.ts'
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Fields, RoomHost } from '../api.ts'
 import { type Endpoint, isServerUser, toContact } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
@@ -87,7 +90,9 @@ export class HostTracker {
     if (connectedAtMs === NOT_CONNECTED) {
       this.#dispatch({ kind: 'disconnected', member: connectionId })
     } else {
-      this.#dispatch({ kind: 'connected', member: connectionId, term: connectedAtMs })
+      const access = this.#connection.machine.roster.access.get(connectionId)
+      const isReadOnly = lacks({ access }, DENIED.send)
+      this.#dispatch({ kind: 'connected', member: connectionId, term: connectedAtMs, isReadOnly })
     }
   }
 

@@ -9,16 +9,27 @@
 // The edge takes 30 seconds to notice a stalled socket, whereas its member notices within a few. So
 // that member *resigns* its term over its direct links, and need not be waited for.
 //
+// A read-only member cannot answer anybody, so it is the host only while no other candidate may
+// send. It may be older than the host that it follows, and then repeats that host's term. The edge
+// closes a socket whose right to send changes, so that right is fixed for the length of a term.
+//
 // Invariants
-// 1. The host changes only when it has lost its socket, when it leaves, or after a restart.
-// 2. Each host has a higher term than the one before, unless a member lies after a restart.
+// 1. A host that may send is replaced only when it has lost its socket, when it leaves, or after a
+//    restart.
+// 2. Each host that may send has a higher term than the one before, unless a member lies after a
+//    restart. A read-only host's term is never lower than the one before.
 // 3. While we are disconnected, only a resignation changes the host, because we hear nothing else.
 
 import type { Machine } from '../base/machine-interface.ts'
 
 /** Members, including ourselves, are identified by their connection ids. */
 export type ElectionInput =
-  | { readonly kind: 'connected'; readonly member: string; readonly term: number }
+  | {
+      readonly kind: 'connected'
+      readonly member: string
+      readonly term: number
+      readonly isReadOnly: boolean
+    }
   /** The member is reconnecting, or has left. */
   | { readonly kind: 'disconnected'; readonly member: string }
   /** The member has lost the socket of this term, which the edge may not know yet. */
@@ -32,10 +43,13 @@ export interface ElectedHost {
   readonly kind: 'elected'
   readonly member: string
   readonly term: number
+  readonly isReadOnly: boolean
 }
 
 interface Candidate {
+  readonly member: string
   readonly term: number
+  readonly isReadOnly: boolean
   hasResigned?: boolean
 }
 
@@ -58,13 +72,13 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
 
       case 'connected':
         if (this.#candidates.get(input.member)?.term !== input.term) {
-          this.#candidates.set(input.member, { term: input.term })
+          this.#candidates.set(input.member, { ...input })
         }
-        return this.#isConnected ? this.#reelectIfHost(input.member) : []
+        return this.#isConnected ? this.#reelectAfterChange(input.member) : []
 
       case 'disconnected':
         this.#candidates.delete(input.member)
-        return this.#isConnected ? this.#reelectIfHost(input.member) : []
+        return this.#isConnected ? this.#reelectAfterChange(input.member) : []
 
       case 'resignation': {
         // A resignation that arrives after the member has reconnected names an earlier term.
@@ -72,34 +86,43 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
         if (candidate?.term === input.term) {
           candidate.hasResigned = true
         }
-        return this.#reelectIfHost(input.member)
+        return this.#reelectAfterChange(input.member)
       }
     }
   }
 
-  /** Anyone else who connects is newer than the host, so only a change of the host matters. */
-  #reelectIfHost(member: string): readonly ElectedHost[] {
-    return member === this.#host?.member ? this.#elect() : []
+  /** Anyone else who connects is newer than the host, and so can replace only a read-only one. */
+  #reelectAfterChange(member: string): readonly ElectedHost[] {
+    return member === this.#host?.member || this.#host?.isReadOnly ? this.#elect() : []
   }
 
   /** Returns the new host, or nothing if the host has not changed. */
   #elect(): readonly ElectedHost[] {
-    let oldest: ElectedHost | undefined
-    for (const [member, { term, hasResigned }] of this.#candidates) {
-      const isOlder = oldest === undefined || term < oldest.term
-      if (isOlder && !hasResigned) {
-        oldest = { kind: 'elected', member, term }
+    let best: Candidate | undefined
+    for (const candidate of this.#candidates.values()) {
+      if (!candidate.hasResigned && (best === undefined || outranks(candidate, best))) {
+        best = candidate
       }
     }
 
-    // After a restart, the edge relies on what members claim, so a hostile one can reuse a term.
-    // We therefore compare the member too.
-    const isSame = oldest?.member === this.#host?.member && oldest?.term === this.#host?.term
-    if (oldest === undefined || isSame) {
+    if (best === undefined) {
       return []
     }
 
-    this.#host = oldest
-    return [oldest]
+    const { member, isReadOnly } = best
+    const term = isReadOnly ? Math.max(best.term, this.#host?.term ?? 0) : best.term
+
+    // After a restart, the edge relies on what members claim, so a hostile one can reuse a term.
+    // We therefore compare the member too.
+    if (member === this.#host?.member && term === this.#host.term) {
+      return []
+    }
+
+    this.#host = { kind: 'elected', member, term, isReadOnly }
+    return [this.#host]
   }
+}
+
+function outranks(one: Candidate, other: Candidate): boolean {
+  return one.isReadOnly === other.isReadOnly ? one.term < other.term : other.isReadOnly
 }

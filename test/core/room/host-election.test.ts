@@ -3,11 +3,13 @@
 import { expect, it } from 'vitest'
 import { HostElection } from '../../../protocol/core/room/host-election.ts'
 
-function electionAmong(members: Record<string, number>) {
+function electionAmong(members: Record<string, number>, readOnly: string[] = []) {
   const election = new HostElection()
   const report = (member: string, term: number) =>
     election.receive(
-      term === 0 ? { kind: 'disconnected', member } : { kind: 'connected', member, term },
+      term === 0
+        ? { kind: 'disconnected', member }
+        : { kind: 'connected', member, term, isReadOnly: readOnly.includes(member) },
     )
 
   for (const [member, connectedAtMs] of Object.entries(members)) {
@@ -76,4 +78,14 @@ it('follows resignations while we are disconnected, until nobody is left', () =>
 
   expect(resign('ada', 10)).toMatchObject([{ member: 'bob', term: 20 }])
   expect(resign('bob', 20)).toEqual([])
+})
+
+it('chooses a read-only member only while nobody may send, and never lowers the term', () => {
+  const { first, report } = electionAmong({ eve: 10, ada: 20, fay: 30 }, ['eve', 'fay'])
+
+  expect(first).toMatchObject([{ member: 'ada', term: 20 }])
+  expect(report('ada', 0)).toMatchObject([{ member: 'eve', term: 20 }])
+  expect(report('fay', 40)).toEqual([])
+  expect(report('eve', 0)).toMatchObject([{ member: 'fay', term: 40 }])
+  expect(report('ada', 50)).toMatchObject([{ member: 'ada', term: 50 }])
 })
