@@ -23,6 +23,7 @@ import {
   decode,
   type EncodedValues,
   findStanding,
+  isLaterTerm,
   listWrites,
   readValues,
   type Write,
@@ -32,12 +33,6 @@ import type { HostMap, HostMapChange, ReadonlyHostMap, SharedDocument } from './
 import { checkViewArguments } from './view-arguments.ts'
 
 type AnyValues = Record<string, unknown>
-
-/**
- * A term is the edge's time at which a host connected, and the edge lets it run this far ahead of
- * its clock (protocol/core/room/server/room-state.ts). A term beyond that has been forged.
- */
-const TERM_LEAD_MAX_MS = 60_000
 
 /**
  * Returns a map that everyone can read, and that only the host of `room` can write. It is stored in
@@ -105,8 +100,7 @@ export function hostMap(
     const earlier = writesTo(key)
     const isSameRoomAndKey = (other: Write) => other.key === key && other.room === room.name
 
-    const possibleTermMax = room.now() + TERM_LEAD_MAX_MS
-    const isByLaterHost = (other: Write) => other.term > term && other.term <= possibleTermMax
+    const isByLaterHost = (other: Write) => isLaterTerm(other.term, term, room.now())
     if (earlier.filter(isSameRoomAndKey).some(isByLaterHost)) {
       const message = `hostMap: a later host has written '${key}' in '${name}'`
       throw new WaypostError('not-allowed', message, {

@@ -27,7 +27,7 @@ import type {
 } from './api.ts'
 import { openWhileConnecting } from './early-opening.ts'
 import type { Game, GameMove, GameOptions } from './game/api.ts'
-import type { Rules } from './game/judge.ts'
+import type { Rules } from './game/table.ts'
 import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
 import { loadCalls, loadGame, preloadCalls, waitWithin } from './load.ts'
 
@@ -51,7 +51,7 @@ export type {
 } from './api.ts'
 export { getAwareness } from './awareness.ts'
 export { fields } from './fields.ts'
-export type { Game, GameMove, GameOptions } from './game/api.ts'
+export type { Frozen, Game, GameMove, GameMoveInfo, GameOptions, GameSeat } from './game/api.ts'
 export type {
   HistoryMessage,
   MailHistory,
@@ -141,12 +141,16 @@ function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room 
  *   moves: { buzz: (state, _, { player }) => (state.winner ||= player) },
  * })
  * game.on('change', () => console.log(game.state.winner))
+ * await game.move('buzz')
  */
 export function joinGame<
   State extends object,
   Moves extends Record<string, GameMove<State, Presence>>,
   Presence extends object = DeclaredPresence,
->(room: Room<Presence>, options: GameOptions<State, Moves>): Promise<Game<State, Moves, Presence>>
+>(
+  room: Room<Presence>,
+  options: GameOptions<State, Moves, Presence>,
+): Promise<Game<State, Moves, Presence>>
 export async function joinGame(room: Room<Fields>, options: Rules): Promise<unknown> {
   const { result: game, remaining } = await waitWithin('joinGame', options, loadGame)
   return game.startGame(room, remaining, (limits) => openDocument(room, limits))

@@ -12,7 +12,7 @@ import { useValue } from './use-events.ts'
 import { useHandle } from './use-handle.ts'
 
 type AnyMoves = Record<string, GameMove<object, Fields>>
-type AnyOptions = GameOptions<object, AnyMoves>
+type AnyOptions = GameOptions<object, AnyMoves, Fields>
 type AnyGame = Game<object, AnyMoves, Fields>
 
 interface GameHandle {
@@ -63,7 +63,7 @@ export function useGame<
   Presence extends object = DeclaredPresence,
 >(
   room: Pending<Room<Presence>>,
-  options: Omit<GameOptions<State, Moves>, 'signal'>,
+  options: Omit<GameOptions<State, Moves, Presence>, 'signal'>,
 ): [Game<State, Moves, Presence> | undefined, HandleStatus]
 export function useGame(room: Pending<Room<Fields>>, options: AnyOptions): [unknown, HandleStatus] {
   const [handle, status] = useHandle(gameKind, room, 'game', options)

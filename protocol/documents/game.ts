@@ -1,5 +1,6 @@
 // What a game's host stores in the room's document, and the rules by which it changes that: who
-// gets a seat, and how a player can tell that moves have been undone.
+// gets a seat, when the host must act by itself, and how a player can tell that moves have been
+// undone. All times are on the room's clock, so they mean the same to the next host.
 //
 // Seats are stored rather than derived from the room's order of arrival, because that order starts
 // afresh when the edge restarts, and a spectator could then displace a player.
@@ -9,6 +10,15 @@
  * this is not told about a rollback.
  */
 const HISTORY_LENGTH_MAX = 16
+
+/** How long a seat waits for a player whose last tab has gone. That is enough for a slow reload. */
+export const SEAT_HOLD_MS = 20_000
+
+/**
+ * A host that gets to a move or an alarm this late may have been frozen. Replacing a frozen host
+ * takes at least twice as long.
+ */
+const DELAY_MAX_MS = 2_000
 
 /** Identifies a state: the term of the host that wrote it, and how often that host had written. */
 export interface Version {
@@ -22,6 +32,8 @@ export type History = readonly Version[]
 export interface StoredState {
   readonly state: unknown
   readonly history: History
+  /** The last deadline that a host has run, so that no host runs it again. */
+  readonly expiredAtMs?: number | undefined
 }
 
 /** A seat is free if it is null. */
@@ -29,6 +41,8 @@ export type Seat = {
   readonly player: string
   /** The connection ids of the player's tabs, oldest first. The last one plays. */
   readonly tabs: readonly string[]
+  /** Set while the player has no tab. */
+  readonly heldUntilMs?: number
 } | null
 
 export interface Tab {
@@ -36,14 +50,21 @@ export interface Tab {
   readonly connectionId: string
 }
 
+export interface Seating {
+  readonly count: number
+  readonly nowMs: number
+  /** False if all seated tabs had gone before this host arrived. */
+  readonly hasSeenPlayers: boolean
+}
+
 /**
- * Players keep their seats for as long as they have a tab in the room. Free seats go to the others,
- * in the order of `present`.
+ * Players keep their seats for as long as they have a tab in the game, and for `SEAT_HOLD_MS` after
+ * that. Free seats go to the others, in the order of `present`.
  */
 export function assignSeats(
   seats: readonly Seat[],
   present: readonly Tab[],
-  count: number,
+  { count, nowMs, hasSeenPlayers }: Seating,
 ): Seat[] {
   const waiting = new Set(present.map(({ player }) => player))
 
@@ -56,15 +77,51 @@ export function assignSeats(
     return { player, tabs: [...new Set([...stillOpen, ...open])] }
   }
 
+  // Nobody has recorded when the last player left, and a stranger should not have to wait for a
+  // game that may have been abandoned long ago.
+  const isAbandoned = !hasSeenPlayers && !seats.some((seat) => seat && waiting.has(seat.player))
+
+  const hold = ({ player, heldUntilMs: storedMs }: NonNullable<Seat>): Seat => {
+    const latestMs = nowMs + SEAT_HOLD_MS
+    const heldUntilMs = Math.min(storedMs ?? (isAbandoned ? nowMs : latestMs), latestMs)
+
+    return heldUntilMs > nowMs ? { player, tabs: [], heldUntilMs } : null
+  }
+
   const kept = Array.from({ length: count }, (_, index) => {
     const seat = seats[index]
-    return seat && waiting.has(seat.player) ? seatFor(seat.player, seat.tabs) : null
+    if (!seat) {
+      return null
+    }
+
+    return waiting.has(seat.player) ? seatFor(seat.player, seat.tabs) : hold(seat)
   })
 
   return kept.map((seat) => {
     const [next] = waiting
     return seat === null && next !== undefined ? seatFor(next, []) : seat
   })
+}
+
+/** Returns the deadline that the rules have read from the state, unless it has been run. */
+export function pendingDeadline(stored: StoredState, atMs: number | undefined): number | undefined {
+  return Number.isFinite(atMs) && atMs !== stored.expiredAtMs ? atMs : undefined
+}
+
+/** Returns when the host must next act by itself, which is Infinity if nothing is pending. */
+export function nextWakeMs(seats: readonly Seat[], deadlineMs: number | undefined): number {
+  const times = [deadlineMs, ...seats.map((seat) => seat?.heldUntilMs)]
+  return Math.min(...times.filter((time) => time !== undefined))
+}
+
+/** True if the host is so late that it should check whether it has been replaced. */
+export function mayHaveFrozen(dueMs: number, nowMs: number): boolean {
+  return nowMs - dueMs > DELAY_MAX_MS
+}
+
+/** Returns the term of the host that wrote this state. */
+export function termOf({ history }: StoredState): number {
+  return (history.at(-1) as Version).term
 }
 
 /** Returns the history after one more write by the host of this term. */

@@ -16,6 +16,17 @@ export interface Write {
   readonly value: Uint8Array | undefined
 }
 
+/**
+ * A term is the edge's time at which a host connected, and the edge lets it run this far ahead of
+ * its clock (protocol/core/room/server/room-state.ts). A term beyond that has been forged.
+ */
+const TERM_LEAD_MAX_MS = 60_000
+
+/** True if `term` can belong to a host that came after the host of `ownTerm`. */
+export function isLaterTerm(term: number, ownTerm: number, nowMs: number): boolean {
+  return term > ownTerm && term <= nowMs + TERM_LEAD_MAX_MS
+}
+
 export function listWrites(writes: { toArray(): unknown[] }): Write[] {
   return writes.toArray().filter(isWrite)
 }

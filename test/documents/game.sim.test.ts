@@ -1,7 +1,7 @@
 // Tests `joinGame()` with whole clients. The first test runs the sample of the games guide.
 
 import { stripTypeScriptTypes } from 'node:module'
-import { expect, expectTypeOf, it, vi } from 'vitest'
+import { expect, expectTypeOf, it } from 'vitest'
 import { DEPTH_MAX } from '../../protocol/core/base/cbor-format.ts'
 import {
   errorCode,
@@ -33,6 +33,11 @@ async function startTable() {
           runs.push(word)
           return state.words.push(word)
         },
+        refuse(state, _, { seat, seats }) {
+          state.words.push('refused')
+          throw new Error(`Not your turn, seat ${seat} of ${seats.map((taken) => taken?.player)}`)
+        },
+        reset: () => ({ words: [] }),
         fail(state) {
           state.words.push('failed')
           return () => 'A function cannot be sent.'
@@ -49,39 +54,73 @@ async function startTable() {
     const room = await joinRoom(tab)
     const game = await tab.run(() => join(room))
 
-    const rollbacks: string[][] = []
+    const rollbacks: (readonly string[])[] = []
     game.on('rollback', ({ words }) => rollbacks.push(words))
 
     const say = (word: string) => errorCode(game.move('say', word))
-    const seated = () => game.seats.map((peer) => peer?.userId).join()
+    const seated = () => game.seats.map((seat) => seat?.player).join()
     return { tab, room, game, rollbacks, say, seated }
   }
 
   return { team, runs, join, enter, ada: await enter('ada'), bob: await enter('bob') }
 }
 
+interface SampleGame {
+  readonly state: { round: number; scores: Record<string, number> }
+  move(name: 'grab', round: number): Promise<string>
+}
+
 async function runSample(team: Team, userId: string) {
   const tab = await team.device(userId).open()
   const room = await joinRoom(tab)
   const logged: string[] = []
-  const shown: unknown[] = []
 
   const body = stripTypeScriptTypes(SAMPLES.game).replace(/^import .*/, '')
-  const sample = new Function('joinGame, room, show, console', `return (async () => {${body}})()`)
-  const show = (state: unknown) => shown.push(state)
+  const sample = new Function(
+    '{ hostMap, joinGame, openDocument }, waypost, room, show, console',
+    `return (async () => {${body}; return { game, totalOf }})()`,
+  )
   const log = (line: string) => logged.push(line)
 
-  await tab.run(() => sample(team.sdk.joinGame, room, show, { log }))
+  // The simulated edge gives a room a document only with a password.
+  const openDocument = (waypost: Tab['waypost'], lobby: { room: string }) =>
+    team.sdk.openDocument(waypost, lobby, { password: 'secret' })
+
+  const played: { game: SampleGame; totalOf(player: string): number } = await tab.run((waypost) =>
+    sample({ ...team.sdk, openDocument }, waypost, room, () => {}, { log }),
+  )
   await expectStatedOutput(SAMPLES.game, logged)
-  return shown
+  return { tab, ...played }
 }
 
-it('plays the sample of the games guide', async () => {
+it('plays the sample of the games guide, whose rounds end once, whoever is the host', async () => {
   const team = await startTeam()
-  const shownToAda = await runSample(team, 'ada')
-  await runSample(team, 'bob')
+  const ada = await runSample(team, 'ada')
+  const bob = await runSample(team, 'bob')
+  expect(ada.game.state).toMatchObject({ round: 3, scores: { ada: 1, bob: 1 } })
 
-  expect(shownToAda.at(-1)).toEqual({ round: 3, scores: { ada: 1, bob: 1 } })
+  await team.advance(15 * SECOND)
+  expect(bob.game.state.round).toBe(4)
+
+  await ada.tab.close()
+  await team.advance(10 * SECOND)
+  expect([bob.game.state.round, bob.totalOf('ada')]).toEqual([5, 1])
+})
+
+it('takes a point that was rolled back off the leaderboard', async () => {
+  const team = await startTeam()
+  const ada = await runSample(team, 'ada')
+  const bob = await runSample(team, 'bob')
+
+  ada.tab.page.refusedUntilMs = Number.POSITIVE_INFINITY
+  ada.tab.page.breakConnections({ page: false, edge: false })
+  await ada.tab.run(() => ada.game.move('grab', 3))
+  expect(ada.totalOf('ada')).toBe(2)
+
+  await team.advance(45 * SECOND)
+  ada.tab.device.goOnline()
+  await team.advance(40 * SECOND)
+  expect([ada.totalOf('ada'), bob.totalOf('ada'), ada.game.state.scores.ada]).toEqual([1, 1, 1])
 })
 
 it('names a frozen host as the cause, and sends only the later moves to the next', async () => {
@@ -154,11 +193,13 @@ it("seats a user's newest tab, and gives a free seat to a spectator", async () =
 
   await secondTab.tab.close()
   await ada.tab.close()
-  await team.until(() => cy.seated() === 'cy,bob' && bob.game.seats[1]?.isSelf)
+  await team.advance(25 * SECOND)
+  expect([cy.seated(), bob.game.seat]).toEqual(['cy,bob', 1])
 
   // The stored seats do not keep out someone who comes after everyone has left.
   await bob.tab.close()
   await cy.tab.close()
+  await team.advance(25 * SECOND)
   const di = await enter('di')
   expect([di.seated(), di.game.state.words]).toEqual(['di,', ['new tab']])
   expect(runs).toEqual(['initial', 'new tab'])
@@ -168,9 +209,7 @@ it('runs a move once if the host has joined twice, and discards a move that fail
   const { runs, join, ada, bob } = await startTable()
   await ada.tab.run(() => join(ada.room))
 
-  const reported = vi.spyOn(ada.tab.page, 'uncaught').mockReturnValue()
   expect(await bob.tab.run(() => errorCode(bob.game.move('fail')))).toBe('declined')
-  expect(reported).toHaveBeenCalledOnce()
 
   const count = await bob.tab.run(() => bob.game.move('say', 'once'))
   expectTypeOf(count).toEqualTypeOf<number>()
@@ -192,7 +231,6 @@ it('resolves a move only once the state shows it', async () => {
 
 it('declines a move that makes the state too large, and plays on', async () => {
   const { ada, bob } = await startTable()
-  vi.spyOn(ada.tab.page, 'uncaught').mockReturnValue()
 
   const outcomes = await bob.tab.run(() => Promise.all(['x'.repeat(70_000), 'next'].map(bob.say)))
   expect([outcomes, ada.game.state.words.length]).toEqual([['declined', 'none'], 1])
@@ -200,7 +238,6 @@ it('declines a move that makes the state too large, and plays on', async () => {
 
 it('does not count a move whose reply cannot be sent', async () => {
   const { ada, bob } = await startTable()
-  vi.spyOn(ada.tab.page, 'uncaught').mockReturnValue()
 
   // The deepest result can be encoded by itself, but not inside a reply.
   let succeeded = 0
@@ -218,7 +255,7 @@ it('gives no seat to a read-only peer', async () => {
   await enter('cy')
 
   await bob.tab.close()
-  await team.advance(SECOND)
+  await team.advance(25 * SECOND)
   expect(ada.seated()).toBe('ada,cy')
 })
 
@@ -233,4 +270,116 @@ it('keeps the state and the seats through a restart of the edge', async () => {
   expect(await ada.tab.run(() => ada.say('after'))).toBe('none')
   expect([ada.game.state.words, cy.seated()]).toEqual([['before', 'after'], 'ada,bob'])
   expect([runs, bob.rollbacks]).toEqual([['initial', 'before', 'after'], []])
+})
+
+it('holds the seat of a player who reloads, through a change of host', async () => {
+  const { team, enter, ada, bob } = await startTable()
+  const cy = await enter('cy')
+
+  await bob.tab.close()
+  await team.advance(10 * SECOND)
+  await ada.tab.close()
+  await team.advance(2 * SECOND)
+  expect(cy.game.seats).toEqual([{ player: 'ada' }, { player: 'bob' }])
+
+  const reloaded = await enter('ada')
+  await team.advance(10 * SECOND)
+  expect([cy.seated(), reloaded.game.seat, cy.game.seat]).toEqual(['ada,cy', 0, 1])
+})
+
+it('gives no seat to a peer that has not joined the game', async () => {
+  const { team, enter, ada, bob } = await startTable()
+  await joinRoom(await team.device('visitor').open())
+  await enter('cy')
+
+  await bob.tab.close()
+  await team.advance(25 * SECOND)
+  expect(ada.seated()).toBe('ada,cy')
+})
+
+it('never runs a move that waited for a frozen host, even if nobody moves again', async () => {
+  const { team, runs, ada, bob } = await startTable()
+  await team.advance(10 * SECOND)
+
+  ada.tab.page.suspend()
+  expect(await bob.tab.run(() => bob.say('lost'), 10 * SECOND)).toBe('host-changed')
+
+  ada.tab.page.resume()
+  await team.advance(20 * SECOND)
+  expect([runs, ada.game.state.words, bob.game.state.words]).toEqual([['initial'], [], []])
+})
+
+it('tells the player why a move was refused', async () => {
+  const { enter, bob } = await startTable()
+  const failureOf = ({ tab, game }: typeof bob, name: 'refuse' | 'reset') =>
+    tab.run(() => game.move(name).catch((error) => error.message))
+
+  expect(await failureOf(bob, 'refuse')).toBe("move 'refuse': Not your turn, seat 1 of ada,bob")
+  await bob.tab.run(() => bob.say('word'))
+  expect(await failureOf(bob, 'reset')).toMatch(/^move 'reset': .* in place/)
+
+  expect(await failureOf(await enter('cy'), 'refuse')).toMatch(/all seats are taken/)
+  await enter('bob')
+  expect(await failureOf(bob, 'refuse')).toMatch(/newer tab/)
+})
+
+it('freezes the state at every depth', async () => {
+  const { bob } = await startTable()
+
+  expectTypeOf(bob.game.state.words).toEqualTypeOf<readonly string[]>()
+  expect(() => (bob.game.state.words as string[]).push('local')).toThrow('not extensible')
+})
+
+it("reports a change of a player's presence, but not of a spectator's", async () => {
+  const { team, enter, ada, bob } = await startTable()
+  const cy = await enter('cy')
+  await team.advance(10 * SECOND)
+
+  const seen: unknown[] = []
+  ada.game.on('change', () => seen.push(ada.game.seats.map((seat) => seat?.peer?.presence.x)))
+  for (const [x, { tab, room }] of [ada, bob, cy].entries()) {
+    await tab.run(async () => room.updatePresence({ x }))
+    await team.advance(SECOND)
+  }
+
+  expect(seen).toEqual([
+    [0, undefined],
+    [0, 1],
+  ])
+})
+
+it('runs a deadline once, even if it stays in the state and the host changes', async () => {
+  const team = await startTeam()
+  const enter = async (userId: string) => {
+    const tab = await team.device(userId).open()
+    const room = await joinRoom(tab)
+    const game = await tab.run(() =>
+      team.sdk.joinGame(room, {
+        initial: () => ({ endsAt: room.now() + SECOND, runs: 0 }),
+        moves: {},
+        deadline: { at: (state) => state.endsAt, run: (state) => state.runs++ },
+      }),
+    )
+
+    return { tab, game }
+  }
+
+  const [ada, bob] = [await enter('ada'), await enter('bob')]
+  await team.advance(5 * SECOND)
+  await ada.tab.close()
+  await team.advance(5 * SECOND)
+
+  expect(bob.game.state.runs).toBe(1)
+})
+
+it('says that the host may not have joined the game', async () => {
+  const team = await startTeam()
+  await joinRoom(await team.device('visitor').open())
+
+  const tab = await team.device('ada').open()
+  const room = await joinRoom(tab)
+  const join = () => team.sdk.joinGame(room, { initial: () => ({}), moves: {}, timeoutMs: 5_000 })
+
+  const hint = await tab.run(() => join().catch((error) => error.hint), 20 * SECOND)
+  expect(hint).toContain('not have called `joinGame()`')
 })

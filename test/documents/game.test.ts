@@ -6,19 +6,41 @@ import {
   extendHistory,
   type History,
   isRollback,
+  nextWakeMs,
+  SEAT_HOLD_MS,
   toSeats,
   toStoredState,
 } from '../../protocol/documents/game.ts'
 
 const tab = (player: string, number = 1) => ({ player, connectionId: `${player} ${number}` })
+const at = (nowMs: number) => ({ count: 2, nowMs, hasSeenPlayers: true })
 const historyOf = (...terms: number[]) => terms.reduce<History>(extendHistory, [])
 
 it('changes no seat for a host that has seen the tabs arrive in another order', () => {
   const present = [tab('ada'), tab('bob'), tab('ada', 2), tab('cy')]
-  const seats = assignSeats([], present, 2)
+  const seats = assignSeats([], present, at(0))
 
   expect(seats.map((seat) => seat?.tabs.at(-1))).toEqual(['ada 2', 'bob 1'])
-  expect(assignSeats(seats, present.toReversed(), 2)).toEqual(seats)
+  expect(assignSeats(seats, present.toReversed(), at(0))).toEqual(seats)
+})
+
+it('holds a seat no longer than the limit, whatever is stored', () => {
+  const forged = [{ player: 'ada', tabs: [], heldUntilMs: 1e15 }, null]
+  const seats = assignSeats(forged, [], at(0))
+
+  expect(nextWakeMs(seats, undefined)).toBe(SEAT_HOLD_MS)
+  expect(assignSeats(seats, [], at(SEAT_HOLD_MS))).toEqual([null, null])
+})
+
+it('holds the seats of an abandoned game only once one of its players is back', () => {
+  const seats = assignSeats([], [tab('ada'), tab('bob')], at(0))
+  const playersAfter = (player: string) =>
+    assignSeats(seats, [tab(player, 2)], { ...at(0), hasSeenPlayers: false }).map(
+      (seat) => seat?.player,
+    )
+
+  expect(playersAfter('cy')).toEqual(['cy', undefined])
+  expect(playersAfter('bob')).toEqual(['ada', 'bob'])
 })
 
 it('reports a rollback only if a write is missing, however many follow it', () => {

@@ -4,6 +4,7 @@ import { Activity, type ActivityProps, createElement as h, StrictMode, useState 
 import { createRoot, type Root } from 'react-dom/client'
 import {
   useChannel,
+  useGame,
   useListener,
   usePeers,
   usePresence,
@@ -128,6 +129,25 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
 
   root = createRoot(document.body)
   root.render(h(StrictMode, null, h(Protected)))
+}
+
+/** Mounts a game whose players add to a total. */
+export function mountGame({ edge, room }: AppOptions): void {
+  const waypost = connect(edge)
+
+  function Counter() {
+    const [joined] = useRoom(waypost, room, { password: 'secret' })
+    const [game] = useGame(joined, {
+      seats: 2,
+      initial: () => ({ total: 0 }),
+      moves: { add: (state, amount: number) => (state.total += amount) },
+    })
+
+    const text = `seat ${game?.seat}, total ${game?.state.total}`
+    return h('button', { id: 'add', type: 'button', onClick: () => game?.move('add', 2) }, text)
+  }
+
+  createRoot(document.body).render(h(StrictMode, null, h(Counter)))
 }
 
 export function unmount(): void {

@@ -136,6 +136,20 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
+  it('play a game, and show its state and their seats', async () => {
+    const options = { edge: edge.url, room: newRoom(), name: '' }
+    const [ada, bob] = [await browser.page(), await browser.page()]
+    for (const [seat, page] of [ada, bob].entries()) {
+      await page.addScriptTag({ content: script })
+      await page.evaluate((options) => app.mountGame(options), options)
+      await shows(page, 'add', `seat ${seat}, total 0`)
+    }
+
+    await bob.click('#add')
+    await shows(ada, 'add', 'seat 0, total 2')
+    await shows(bob, 'add', 'seat 1, total 2')
+  })
+
   it('keep trying to join while the edge is down, and succeed once it is back', async () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())

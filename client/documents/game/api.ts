@@ -1,39 +1,87 @@
 // The public types of `joinGame()`.
 
 import type { CallOptions, DeclaredPresence, On, Room, RoomPeer } from '../../core/index.ts'
+import type { SharedDocument } from '../api.ts'
 
 /**
  * The options of `joinGame()`, which must be the same for all players. `timeoutMs` and `signal`
  * apply to joining.
  */
-export interface GameOptions<State, Moves> extends CallOptions {
+export interface GameOptions<State, Moves, Presence extends object = DeclaredPresence>
+  extends CallOptions {
   /** Returns the first state. Only the host calls it, so it may be random. */
   initial(): State
   /** What the players can do, by name. */
   readonly moves: Moves
   /**
-   * The number of players. Peers are seated as they arrive, and the others watch until a player
-   * leaves. A read-only peer gets no seat. A user has one seat, and plays in their newest tab. By
-   * default, every tab may move.
+   * The number of players. Those who call `joinGame()` first are seated, and the others watch until
+   * a seat is free. A read-only peer gets no seat. A user has one seat, and plays in their newest
+   * tab. The seat is held for 20 seconds after their last tab has left. By default, every tab may
+   * move.
    */
   readonly seats?: number
+  /**
+   * A time limit. `at` reads a time on the clock `room.now()` from the state, or returns undefined
+   * for none. When that time comes, whoever is the host calls `run` once, which changes the state
+   * as a move does.
+   */
+  readonly deadline?: {
+    at(state: NoInfer<State>): number | undefined
+    run(state: NoInfer<State>, info: Pick<GameMoveInfo<Presence>, 'seats'>): void
+  }
+  /**
+   * Keeps a part of the state in another document, for example for a leaderboard. Each host writes
+   * what `select` returns to the `hostMap` called `name`, with the room's name as the key. The
+   * entry follows the state through a rollback, so keep past results in the state too.
+   */
+  readonly publish?: {
+    readonly document: Pick<SharedDocument, 'doc'>
+    readonly name: string
+    select(state: NoInfer<State>): unknown
+  }
+}
+
+/** A seat that is taken. */
+export interface GameSeat<Presence extends object = DeclaredPresence> {
+  /** The player's `userId`, or without logins their peer id. */
+  readonly player: string
+  /** The tab that plays. It is undefined while the seat is held for a player who has left. */
+  readonly peer: Room<Presence>['everyone'][number] | undefined
+}
+
+/** The third parameter of a move. */
+export interface GameMoveInfo<Presence extends object = DeclaredPresence> {
+  /** The tab that made the move, with the presence that it had set by then. */
+  readonly from: RoomPeer<Presence>
+  /** Its `userId`, or without logins its peer id. Use it as the key of a score. */
+  readonly player: string
+  /** Its index in `seats`, or -1 in a game without seats. */
+  readonly seat: number
+  /** The same as `game.seats`. */
+  readonly seats: readonly (GameSeat<Presence> | undefined)[]
 }
 
 /**
- * Runs on the host, and changes `state` in place. Its result is the reply to the player. It must
- * not be async, and if it throws, nothing changes. Check `argument`, because a modified client can
- * send anything.
+ * Runs on the host, and changes `state` in place. Its result is the reply to the player, and must
+ * not be a new state. To refuse the move, throw an error: the state stays as it was, and the player
+ * gets the message. A move must not be async or have other effects, because it may be undone. Give
+ * `argument` a type, but check it too, because a modified client can send anything.
  */
-export type GameMove<State, Presence extends object = DeclaredPresence> = (
-  state: State,
-  argument: never,
-  info: {
-    /** The tab that made the move, with the presence that it had set by then. */
-    readonly from: RoomPeer<Presence>
-    /** Its `userId`, or without logins its peer id. Use it as the key of a score. */
-    readonly player: string
-  },
-) => unknown
+export type GameMove<State, Presence extends object = DeclaredPresence> = {
+  // Only a method lets the application declare a narrower type for `argument`.
+  move(state: State, argument: unknown, info: GameMoveInfo<Presence>): unknown
+}['move']
+
+/** A value that is read-only at every depth. */
+export type Frozen<Value> = Value extends Date | ArrayBufferView
+  ? Value
+  : Value extends ReadonlyMap<infer Key, infer Item>
+    ? ReadonlyMap<Key, Frozen<Item>>
+    : Value extends ReadonlySet<infer Item>
+      ? ReadonlySet<Frozen<Item>>
+      : Value extends object
+        ? { readonly [Key in keyof Value]: Frozen<Value[Key]> }
+        : Value
 
 /** A game, as returned by `joinGame()`. It ends when you close the room. */
 export interface Game<
@@ -41,21 +89,20 @@ export interface Game<
   Moves extends Record<string, (...args: never[]) => unknown> = Record<string, GameMove<State>>,
   Presence extends object = DeclaredPresence,
 > {
-  /** The latest state. Only moves can change it, and each change produces a new object. */
-  readonly state: Readonly<State>
-  /**
-   * The tab that plays in each seat, or undefined if the seat is free. A player keeps the same seat
-   * through a reconnect. The list is empty without the option `seats`.
-   */
-  readonly seats: readonly (Room<Presence>['everyone'][number] | undefined)[]
+  /** The latest state, whose objects and arrays are frozen. Each change produces a new object. */
+  readonly state: Frozen<State>
+  /** The seats, of which the free ones are undefined. It is empty without the option `seats`. */
+  readonly seats: readonly (GameSeat<Presence> | undefined)[]
+  /** This tab's index in `seats`. It is undefined until the host has given the tab a seat. */
+  readonly seat: number | undefined
   /**
    * Has the host run a move, at most once, and resolves with its result once `state` shows the
-   * move. Your moves are sent one at a time, and go to the next host if theirs has
-   * stepped down. The default timeout of 30 seconds outlasts the replacement of a frozen host.
+   * move. Your moves are sent one at a time, each to whoever is the host by then. The default
+   * timeout of 30 seconds outlasts the replacement of a frozen host.
    *
-   * @throws {WaypostError} `host-changed` if the host left or froze without answering, so that the
-   * move may or may not count. `not-allowed` if this tab has no seat, and `declined` if the move
-   * threw, or its state or result exceeds 60 KiB.
+   * @throws {WaypostError} `declined` if the move threw, with its message in `cause.message`, or if
+   * its state or result exceeds 60 KiB. `not-allowed` if this tab has no seat. `host-changed` if
+   * the host was replaced without answering, in which case `state` shows whether the move counts.
    * @example
    * const game = await joinGame(room, {
    *   initial: () => ({ total: 0 }),
@@ -70,9 +117,9 @@ export interface Game<
       : [argument: Parameters<Moves[Name]>[1], options?: CallOptions]
   ): Promise<ReturnType<Moves[Name]>>
   /**
-   * `change` means that `state` or `seats` has changed. `rollback` comes just before it if moves
-   * that this tab has shown are undone, because the next host never saw them. It passes the state
-   * that was given up.
+   * `change` means that `state` or `seats` has changed, which includes a player's presence.
+   * `rollback` means that a new host has undone moves that this tab had shown. It passes the state
+   * that was given up, and is followed by `change`.
    */
-  readonly on: On<{ change(): void; rollback(previous: State): void }>
+  readonly on: On<{ change(): void; rollback(previous: Frozen<State>): void }>
 }

@@ -4,12 +4,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import {
-  isRollback,
-  type StoredState,
-  toSeats,
-  toStoredState,
-} from '../../../protocol/documents/game.ts'
+import { isRollback, type StoredState, toStoredState } from '../../../protocol/documents/game.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -20,9 +15,16 @@ import {
 } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { hostMap } from '../host-map.ts'
-import { Judge, type Rules } from './judge.ts'
+import { Judge } from './judge.ts'
 import { sendMove, waitUntilShown } from './send-move.ts'
-import { GAME_NAME, type Table, waitForState } from './table.ts'
+import {
+  GAME_NAME,
+  JOINED_CHANNEL,
+  type Rules,
+  readSeats,
+  type Table,
+  waitForState,
+} from './table.ts'
 
 type OpenDocument = (options: CallOptions) => Promise<SharedDocument>
 
@@ -43,6 +45,10 @@ export async function startGame(room: Table['room'], rules: Rules, openDocument:
     try {
       const table: Table = { room, access, document, stored: hostMap(document, GAME_NAME, room) }
       const judge = new Judge(table, rules)
+      if (rules.seats !== undefined) {
+        askForSeat(table)
+      }
+
       await Promise.all([document.sync({ signal, timeoutMs }), judge.update()])
 
       // In a new game, a player has to wait until the host has written the first state.
@@ -59,7 +65,15 @@ export async function startGame(room: Table['room'], rules: Rules, openDocument:
 }
 
 function checkRules(rules: Rules): void {
-  checkOptions('joinGame', rules, ['initial', 'moves', 'seats', 'timeoutMs', 'signal'])
+  checkOptions('joinGame', rules, [
+    'initial',
+    'moves',
+    'seats',
+    'deadline',
+    'publish',
+    'timeoutMs',
+    'signal',
+  ])
   if (
     typeof rules?.initial !== 'function' ||
     typeof rules.moves !== 'object' ||
@@ -68,10 +82,55 @@ function checkRules(rules: Rules): void {
     throw new TypeError('joinGame: pass a function as `initial`, and an object as `moves`')
   }
 
-  const { seats = 1 } = rules
+  const { seats = 1, deadline, publish } = rules
+  if (deadline && (typeof deadline.at !== 'function' || typeof deadline.run !== 'function')) {
+    throw new TypeError('joinGame: `deadline` needs the functions `at` and `run`')
+  }
+
+  if (publish && !(publish.document?.doc && publish.name && typeof publish.select === 'function')) {
+    throw new TypeError('joinGame: `publish` needs a `document`, a `name` and a function `select`')
+  }
+
   if (!Number.isInteger(seats) || seats < 1) {
     throw new RangeError('joinGame: seats must be a positive integer')
   }
+}
+
+/** Tells each host that we have joined, and again after an outage, in which it may forget us. */
+function askForSeat({ room, document }: Table): void {
+  const ask = async () => {
+    const { host } = room
+    if (host.isSelf || room.state !== 'connected' || document.role === 'read') {
+      return
+    }
+
+    try {
+      await room.channel<null>(JOINED_CHANNEL).send(null, { to: host, signal: document.signal })
+    } catch (error) {
+      const willAskAgain = room.host !== host || room.state !== 'connected'
+      if (!willAskAgain && !document.signal.aborted) {
+        logToConsole(error)
+      }
+    }
+  }
+
+  room.on('host', ask, { signal: document.signal })
+  room.on('state', ask, { signal: document.signal })
+  void ask()
+}
+
+/** Bytes cannot be frozen, and only the types keep a Map or a Set from being changed. */
+function deepFreeze<Value>(value: Value): Value {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) {
+    return value
+  }
+
+  const isCollection = value instanceof Map || value instanceof Set
+  for (const item of isCollection ? value.values() : Object.values(value)) {
+    deepFreeze(item)
+  }
+
+  return Object.freeze(value)
 }
 
 function createGame(table: Table, rules: Rules, first: StoredState) {
@@ -82,11 +141,25 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
   const listeners = new Listeners<Events>('game', ['change', 'rollback'])
 
   // A newer state may have arrived since `first`, before we began to listen.
-  let current = toStoredState(stored.get('state')) ?? first
+  let current = deepFreeze(toStoredState(stored.get('state')) ?? first)
+  let seats = readSeats(table, rules)
+
+  /** Returns true if the seats have changed. A peer is a new object after each of its changes. */
+  const updateSeats = () => {
+    const latest = readSeats(table, rules)
+    const hasChanged = latest.some(
+      (seat, index) => seat?.player !== seats[index]?.player || seat?.peer !== seats[index]?.peer,
+    )
+
+    seats = hasChanged ? latest : seats
+    return hasChanged
+  }
 
   const onStored = (changes: readonly { key: string; value: unknown }[]) => {
     const previous = current
-    current = toStoredState(changes.find(({ key }) => key === 'state')?.value) ?? previous
+    const changed = toStoredState(changes.find(({ key }) => key === 'state')?.value)
+    current = deepFreeze(changed) ?? previous
+    updateSeats()
 
     if (isRollback(previous.history, current.history)) {
       listeners.emit('rollback', previous.state)
@@ -95,13 +168,14 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
     listeners.emit('change')
   }
 
-  stored.on('change', onStored, untilClosed)
-
-  // We may learn of a player's seat and of the player in either order.
-  if (rules.seats !== undefined) {
-    room.on('join', () => listeners.emit('change'), untilClosed)
-    room.on('leave', () => listeners.emit('change'), untilClosed)
+  const onRoomChange = () => {
+    if (updateSeats()) {
+      listeners.emit('change')
+    }
   }
+
+  stored.on('change', onStored, untilClosed)
+  room.on('change', onRoomChange, untilClosed)
 
   const on: typeof listeners.add = (event, listener, options) =>
     listeners.add(event, listener, options)
@@ -111,10 +185,11 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
       return current.state
     },
     get seats() {
-      const seats = toSeats(stored.get('seats'))
-      return Array.from({ length: rules.seats ?? 0 }, (_, index) =>
-        room.everyone.find(({ connectionId }) => connectionId === seats[index]?.tabs.at(-1)),
-      )
+      return seats
+    },
+    get seat() {
+      const index = seats.findIndex((seat) => seat?.peer?.isSelf)
+      return index === -1 ? undefined : index
     },
     move: createMove(table, rules),
     on,
@@ -122,7 +197,7 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
 }
 
 function createMove(table: Table, { moves }: Rules) {
-  const { room, document } = table
+  const { document } = table
 
   // A move that has to be repeated must not be overtaken by the next one.
   const queue = new SerialQueue()
@@ -139,13 +214,13 @@ function createMove(table: Table, { moves }: Rules) {
     }
 
     // The caller may change the argument while the move waits for its turn.
-    const request = [name, structuredClone(argument)] as const
+    const copy = structuredClone(argument)
 
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
     const limits = { ...options, timeoutMs, closed: document.signal, timeoutError }
 
     return within('move', limits, async (signal) => {
-      const done = await queue.run(() => sendMove(room, request, { signal, timeoutMs }))
+      const done = await queue.run(() => sendMove(table, name, copy, { signal, timeoutMs }))
       await waitUntilShown(table, done, signal)
 
       return done.result

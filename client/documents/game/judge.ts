@@ -1,30 +1,47 @@
 // The host's side of a game. Every tab has a judge, which acts only while that tab is the host: it
-// writes the first state, assigns the seats, and runs the players' moves.
+// assigns the seats, runs the players' moves and the deadline, and publishes the result.
+//
+// A new host syncs, and then writes everything again under its own term. From then on, nothing that
+// an earlier host writes can surface (see host-map.ts).
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { KIB } from '../../../protocol/core/base/units.ts'
 import {
   assignSeats,
   extendHistory,
+  mayHaveFrozen,
+  nextWakeMs,
+  pendingDeadline,
   type StoredState,
+  termOf,
   toSeats,
   toStoredState,
   type Version,
 } from '../../../protocol/documents/game.ts'
-import { type Contact, type Fields, logToConsole, type RoomPeer } from '../../core/index.ts'
-import type { GameMove, GameOptions } from './api.ts'
+import { isLaterTerm } from '../../../protocol/documents/host-writes.ts'
+import {
+  type Alarm,
+  type Contact,
+  type Fields,
+  logToConsole,
+  nowMs,
+  type RoomPeer,
+  setAlarm,
+} from '../../core/index.ts'
+import { hostMap } from '../host-map.ts'
+import type { GameMoveInfo } from './api.ts'
+import { encode, explainFailure, runMove } from './run-move.ts'
 import {
   type DoneReply,
   GAME_NAME,
+  JOINED_CHANNEL,
   type MoveReply,
   type MoveRequest,
   onReplaced,
+  type Rules,
+  readSeats,
   type Table,
 } from './table.ts'
-
-export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields>>>
 
 /**
  * A tab that joins a game twice has two judges, and both get each request. The first one claims it
@@ -32,24 +49,13 @@ export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields
  */
 const claimedRequests = /* @__PURE__ */ new WeakSet<object>()
 
-const playerOf = ({ userId, id }: Contact) => userId ?? id
-
 /**
- * Each move stores and sends the whole state. Up to this size, it fits into a live frame, and so
- * reaches the players at once. A move that exceeds it is declined. The same limit serves for
- * replies.
+ * For each room, the connection ids of the tabs that have told us that they joined the game. They
+ * do not tell us again if our own `joinGame()` fails and is repeated, so this outlives a judge.
  */
-const VALUE_BYTES_MAX = 60 * KIB
+const joinedTabs = /* @__PURE__ */ new WeakMap<object, Set<string>>()
 
-function encode(value: unknown, what: string): Uint8Array {
-  const bytes = encodeCbor([value], `joinGame: ${what}`)
-  if (bytes.length > VALUE_BYTES_MAX) {
-    const problem = `joinGame: the ${what} has ${bytes.length} bytes; ${VALUE_BYTES_MAX} are allowed`
-    throw new WaypostError('too-large', problem)
-  }
-
-  return bytes
-}
+const playerOf = ({ userId, id }: Contact) => userId ?? id
 
 export class Judge {
   readonly #table: Table
@@ -57,6 +63,10 @@ export class Judge {
   /** The sync with which our latest term began. One that has failed is forgotten, and repeated. */
   #takeover: { readonly term: number; readonly sync: Promise<void> } | undefined
   #syncedTerm: number | undefined
+  readonly #joined: Set<string>
+  #hasSeenPlayers = false
+  #alarm: Alarm | undefined
+  #published: { readonly term: number; readonly bytes: Uint8Array } | undefined
 
   constructor(table: Table, rules: Rules) {
     this.#table = table
@@ -64,6 +74,11 @@ export class Judge {
 
     const { room, stored, document } = table
     const untilClosed = { signal: document.signal }
+    document.signal.addEventListener('abort', () => this.#alarm?.cancel())
+
+    this.#joined = joinedTabs.get(room) ?? new Set()
+    joinedTabs.set(room, this.#joined)
+    room.on('leave', ({ connectionId }) => this.#joined.delete(connectionId), untilClosed)
 
     // No call waits for these updates. If one fails, the next event or move repeats it.
     const update = () => this.update().catch(logToConsole)
@@ -71,6 +86,13 @@ export class Judge {
     for (const event of ['host', 'join', 'leave'] as const) {
       room.on(event, update, untilClosed)
     }
+
+    const onJoined = (_: unknown, { from }: { from: RoomPeer<Fields> }) => {
+      this.#joined.add(from.connectionId)
+      void update()
+    }
+
+    room.channel<null>(JOINED_CHANNEL).on('message', onJoined, untilClosed)
 
     const onRequest = (
       request: MoveRequest,
@@ -87,21 +109,48 @@ export class Judge {
     room.channel<MoveRequest>(GAME_NAME).on('message', onRequest, untilClosed)
   }
 
-  /** If this tab is the host, makes sure that there is a state, and that the seats are right. */
+  /** If this tab is the host, brings everything that it is responsible for up to date. */
   async update(): Promise<void> {
+    this.#hasSeenPlayers ||= readSeats(this.#table, this.#rules).some((seat) => seat?.peer)
     await this.#takeOver()
 
+    this.#alarm?.cancel()
     if (this.#mayAct) {
       this.#prepareTable()
+      this.#setAlarm()
+      this.#publish()
     }
   }
 
   get #mayAct(): boolean {
-    const { room, document } = this.#table
-    const isSyncedHost = room.host.isSelf && room.host.term === this.#syncedTerm
+    const { room, document, stored } = this.#table
+    const { isSelf, term } = room.host
     const mayWrite = document.role !== 'read' && !document.signal.aborted
+    if (!isSelf || term !== this.#syncedTerm || !mayWrite) {
+      return false
+    }
 
-    return isSyncedHost && mayWrite
+    // Our successor's first write can arrive before the news that we have been replaced.
+    const current = toStoredState(stored.get('state'))
+    return current === undefined || !isLaterTerm(termOf(current), term, room.now())
+  }
+
+  /** Returns a copy, so changes to it leave no trace until they are stored. */
+  #readState(): StoredState {
+    return this.#table.stored.get('state') as StoredState
+  }
+
+  /** After a freeze, we sync again before we act. That shows whether we have a successor. */
+  async #catchUp(dueMs: number): Promise<void> {
+    if (mayHaveFrozen(dueMs, this.#table.room.now())) {
+      this.#takeover = undefined
+      this.#syncedTerm = undefined
+
+      // Whatever is skipped during this sync must be made up for afterwards.
+      await this.update()
+    }
+
+    await this.#takeOver()
   }
 
   /** A new host's copy may be out of date, so it acts only once it has synced. */
@@ -139,33 +188,123 @@ export class Judge {
   }
 
   #prepareTable(): void {
-    const { room, access, stored } = this.#table
-    if (toStoredState(stored.get('state')) === undefined) {
-      const state = this.#rules.initial()
-      encode(state, 'state') // This throws if it is too large.
-      stored.set('state', { state, history: extendHistory([], room.host.term) })
+    const { room, stored } = this.#table
+    const { term } = room.host
+
+    const current = toStoredState(stored.get('state'))
+    const isFirstWrite = current === undefined || termOf(current) !== term
+    if (isFirstWrite) {
+      const base = current ?? { state: this.#rules.initial(), history: [] }
+      encode(base.state, 'state') // This throws if it is too large.
+      stored.set('state', { ...base, history: extendHistory(base.history, term) })
     }
 
-    // A read-only peer could not move, so it only watches.
-    const senders = access.members.filter((member) => access.findSender(member) !== undefined)
-    const senderIds = new Set(senders.map(({ connectionId }) => connectionId))
-    const present = room.everyone
-      .filter(({ isSelf, connectionId }) => isSelf || senderIds.has(connectionId))
-      .map((peer) => ({ player: playerOf(peer), connectionId: peer.connectionId }))
-
     const before = toSeats(stored.get('seats'))
-    const seats = assignSeats(before, present, this.#rules.seats ?? 0)
-    if (!equalBytes(encodeCbor(seats, 'seats'), encodeCbor(before, 'seats'))) {
+    const seatedTabs = before.flatMap((seat) => seat?.tabs ?? [])
+    const seats = assignSeats(before, this.#listTabs(seatedTabs), {
+      count: this.#rules.seats ?? 0,
+      nowMs: room.now(),
+      hasSeenPlayers: this.#hasSeenPlayers,
+    })
+
+    if (isFirstWrite || !equalBytes(encodeCbor(seats, 'seats'), encodeCbor(before, 'seats'))) {
       stored.set('seats', seats)
     }
   }
 
+  /** Lists the tabs that can play. Those with a seat have told an earlier host that they joined. */
+  #listTabs(seatedTabs: readonly string[]) {
+    const { room, access } = this.#table
+
+    // A read-only peer could not move, so it only watches.
+    const senders = access.members.filter((member) => access.findSender(member) !== undefined)
+    const senderIds = new Set(senders.map(({ connectionId }) => connectionId))
+    const hasJoined = (tab: string) => this.#joined.has(tab) || seatedTabs.includes(tab)
+
+    return room.everyone
+      .filter(({ isSelf, connectionId: tab }) => isSelf || (senderIds.has(tab) && hasJoined(tab)))
+      .map((peer) => ({ player: playerOf(peer), connectionId: peer.connectionId }))
+  }
+
+  #publish(): void {
+    const { room } = this.#table
+    const { publish } = this.#rules
+    if (publish === undefined) {
+      return
+    }
+
+    const { term } = room.host
+    const value = publish.select(this.#readState().state)
+    const bytes = encode(value, 'published value')
+
+    if (this.#published?.term !== term || !equalBytes(this.#published.bytes, bytes)) {
+      hostMap(publish.document, publish.name, room).set(room.name, value)
+      this.#published = { term, bytes }
+    }
+  }
+
+  // ---- time -------------------------------------------------------------------------------------
+
+  #findDeadline(): number | undefined {
+    const current = this.#readState()
+    return pendingDeadline(current, this.#rules.deadline?.at(current.state))
+  }
+
+  #setAlarm(): void {
+    const { room, stored } = this.#table
+    const wakeMs = nextWakeMs(toSeats(stored.get('seats')), this.#findDeadline())
+    if (wakeMs === Number.POSITIVE_INFINITY) {
+      return
+    }
+
+    const delayMs = Math.max(1, wakeMs - room.now())
+    const dueMs = room.now() + delayMs
+    this.#alarm = setAlarm(nowMs() + delayMs, () => this.#wake(dueMs).catch(logToConsole))
+  }
+
+  async #wake(dueMs: number): Promise<void> {
+    await this.#catchUp(dueMs)
+
+    if (this.#mayAct) {
+      this.#prepareTable()
+      this.#runDeadlineIfDue()
+    }
+
+    await this.update()
+  }
+
+  #runDeadlineIfDue(): void {
+    const { room, stored } = this.#table
+    const atMs = this.#findDeadline()
+    if (atMs === undefined || atMs > room.now()) {
+      return
+    }
+
+    let { state, history } = this.#readState()
+    try {
+      const seats = readSeats(this.#table, this.#rules)
+      runMove(state, () => this.#rules.deadline?.run(state, { seats }))
+    } catch (error) {
+      // The deadline still counts as run, because it would otherwise fail again without end.
+      logToConsole(error)
+      state = this.#readState().state
+    }
+
+    history = extendHistory(history, room.host.term)
+    stored.set('state', { state, history, expiredAtMs: atMs })
+  }
+
+  // ---- moves ------------------------------------------------------------------------------------
+
   async #answer(
-    request: MoveRequest,
+    [name, argument, sentAtMs]: MoveRequest,
     from: RoomPeer<Fields>,
     signal: AbortSignal,
   ): Promise<MoveReply> {
-    await this.#takeOver()
+    // A move can overtake the message that its tab has joined.
+    this.#joined.add(from.connectionId)
+
+    await this.#catchUp(sentAtMs)
     signal.throwIfAborted()
 
     // Nothing is awaited from here on, so we are still the host when we write.
@@ -175,40 +314,42 @@ export class Judge {
 
     this.#prepareTable()
 
-    const seats = toSeats(this.#table.stored.get('seats'))
-    const isSeated = seats.some((seat) => seat?.tabs.at(-1) === from.connectionId)
-    if (this.#rules.seats !== undefined && !isSeated) {
-      return { kind: 'no-seat' }
+    // The alarm may ring a little late, which must not give a player more time.
+    this.#runDeadlineIfDue()
+
+    const player = playerOf(from)
+    const seats = readSeats(this.#table, this.#rules)
+    const seat = seats.findIndex((taken) => taken?.peer?.connectionId === from.connectionId)
+    if (this.#rules.seats !== undefined && seat === -1) {
+      return { kind: seats.some((taken) => taken?.player === player) ? 'newer-tab' : 'no-seat' }
     }
 
-    return this.#runMove(request, from)
+    try {
+      return this.#applyMove(name, argument, { from, player, seat, seats })
+    } catch (error) {
+      return { kind: 'declined', message: explainFailure(error) }
+    }
   }
 
-  #runMove([name, argument]: MoveRequest, from: RoomPeer<Fields>): DoneReply {
+  #applyMove(name: string, argument: unknown, info: GameMoveInfo<Fields>): DoneReply {
     const { room, stored } = this.#table
     const { moves } = this.#rules
     if (!Object.hasOwn(moves, name)) {
-      throw new TypeError('joinGame: a player has sent a move that is not in `moves`')
+      throw new Error("it is not in the host's `moves`")
     }
 
-    // This is a copy, so a move that throws leaves no trace.
-    const { state, history } = stored.get('state') as StoredState
-    const before = encodeCbor([state], 'state')
+    const current = this.#readState()
+    const { state } = current
+    const { result, hasChanged } = runMove(state, () => moves[name]?.(state, argument, info))
 
-    const result = moves[name]?.(state, argument as never, { from, player: playerOf(from) })
-    if (result instanceof Promise) {
-      throw new TypeError(`joinGame: the move '${name}' must not be async`)
-    }
-
-    const hasChanged = !equalBytes(encode(state, 'state'), before)
-    const nextHistory = hasChanged ? extendHistory(history, room.host.term) : history
-    const reply: DoneReply = { kind: 'done', result, version: nextHistory.at(-1) as Version }
+    const history = hasChanged ? extendHistory(current.history, room.host.term) : current.history
+    const reply: DoneReply = { kind: 'done', result, version: history.at(-1) as Version }
 
     // A reply that cannot be sent fails the move, so it must do that before the move counts.
     encode(reply, 'reply')
 
     if (hasChanged) {
-      stored.set('state', { state, history: nextHistory })
+      stored.set('state', { ...current, history })
     }
 
     return reply

@@ -3,10 +3,18 @@
 //
 // The reply and the new state travel separately, and the state can be lost with its host. A move
 // therefore resolves only once our own state shows it. If it is undone later, we see the rollback.
+//
+// `host-changed` waits for the next host's first write. That write overrules whatever the old host
+// does later, so the state then shows whether the move counts.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
-import { includesVersion, isVersion, type StoredState } from '../../../protocol/documents/game.ts'
+import {
+  includesVersion,
+  isVersion,
+  type StoredState,
+  termOf,
+} from '../../../protocol/documents/game.ts'
 import { type Alarm, nowMs, setAlarm } from '../../core/index.ts'
 import {
   type DoneReply,
@@ -38,31 +46,37 @@ interface Limits {
   readonly timeoutMs: number
 }
 
-type Host = Table['room']['host']
-
-interface DoneMove extends DoneReply {
-  /** The host that has run the move. */
-  readonly host: Host
+const WITHOUT_SEAT = {
+  'no-seat': 'all seats are taken',
+  'newer-tab': 'this user plays in a newer tab',
 }
 
 /** Resolves once a host has run the move. */
 export async function sendMove(
-  room: Table['room'],
-  request: MoveRequest,
+  table: Table,
+  name: string,
+  argument: unknown,
   limits: Limits,
-): Promise<DoneMove> {
+): Promise<DoneReply> {
   for (;;) {
     limits.signal.throwIfAborted()
 
-    const { host } = room
-    const reply = await askHost(room, host, request, limits)
+    const reply = await askHost(table, [name, argument, table.room.now()], limits)
     if (reply?.kind === 'done' && isVersion(reply.version)) {
-      return { ...reply, host }
+      return reply
     }
 
-    if (reply?.kind === 'no-seat') {
-      throw new WaypostError('not-allowed', 'move: this tab has no seat', {
-        hint: 'All seats are taken, or the user plays in a newer tab. See `game.seats`.',
+    if (reply?.kind === 'declined' && typeof reply.message === 'string') {
+      const cause = new Error(reply.message)
+      throw new WaypostError('declined', `move '${name}': ${reply.message}`, {
+        cause,
+        hint: 'The move has changed nothing. `cause.message` has only the reason.',
+      })
+    }
+
+    if (reply?.kind === 'no-seat' || reply?.kind === 'newer-tab') {
+      throw new WaypostError('not-allowed', `move '${name}': ${WITHOUT_SEAT[reply.kind]}`, {
+        hint: 'Check `game.seat` first.',
       })
     }
 
@@ -75,33 +89,13 @@ export async function sendMove(
 }
 
 /** A modified host can reply with anything. */
-function askHost(
-  room: Table['room'],
-  host: Host,
+async function askHost(
+  table: Table,
   request: MoveRequest,
   { signal, timeoutMs }: Limits,
 ): Promise<MoveReply | undefined> {
-  const channel = room.channel<MoveRequest, MoveReply>(GAME_NAME)
-
-  return whileHostStays(room, host, signal, (ended) =>
-    channel.request(request, { to: host, timeoutMs, signal: ended }),
-  )
-}
-
-/** Resolves once our copy of the state includes the move. */
-export function waitUntilShown(table: Table, { host, version }: DoneMove, signal: AbortSignal) {
-  const isIncluded = ({ history }: StoredState) => includesVersion(history, version)
-
-  return whileHostStays(table.room, host, signal, (ended) => waitForState(table, isIncluded, ended))
-}
-
-/** Waits for something that a host owes us, and gives up if that host is replaced. */
-async function whileHostStays<Result>(
-  room: Table['room'],
-  host: Host,
-  signal: AbortSignal,
-  wait: (ended: AbortSignal) => Promise<Result>,
-): Promise<Result> {
+  const { room } = table
+  const { host } = room
   const givenUp = new AbortController()
 
   let alarm: Alarm | undefined
@@ -110,19 +104,36 @@ async function whileHostStays<Result>(
   })
 
   try {
-    return await wait(AbortSignal.any([signal, givenUp.signal]))
+    const channel = room.channel<MoveRequest, MoveReply>(GAME_NAME)
+    const ended = AbortSignal.any([signal, givenUp.signal])
+    return await channel.request(request, { to: host, timeoutMs, signal: ended })
   } catch (cause) {
     const hasLeft = (cause as WaypostError).code === 'peer-unreachable' && room.host !== host
-    if (hasLeft || givenUp.signal.aborted) {
-      throw new WaypostError('host-changed', 'move: the host was replaced before it answered', {
-        cause,
-        hint: 'The host left, froze or lost its network. `game.state` shows whether the move counts.',
-      })
+    if (!hasLeft && !givenUp.signal.aborted) {
+      throw cause
     }
 
-    throw cause
+    await waitForState(table, (current) => termOf(current) > host.term, signal)
+    throw hostChangedError(cause)
   } finally {
     stopWatching()
     alarm?.cancel()
   }
+}
+
+/** Resolves once our copy of the state includes the move. */
+export async function waitUntilShown(table: Table, { version }: DoneReply, signal: AbortSignal) {
+  const isIncluded = ({ history }: StoredState) => includesVersion(history, version)
+  const isDecided = (current: StoredState) => isIncluded(current) || termOf(current) > version.term
+
+  if (!isIncluded(await waitForState(table, isDecided, signal))) {
+    throw hostChangedError()
+  }
+}
+
+function hostChangedError(cause?: unknown): WaypostError {
+  return new WaypostError('host-changed', 'move: the host was replaced during the move', {
+    cause,
+    hint: 'The host left, froze or lost its network. `game.state` shows whether the move counts.',
+  })
 }

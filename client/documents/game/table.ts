@@ -4,16 +4,23 @@ import { orAborted } from '../../../protocol/core/base/promises.ts'
 import {
   type Seat,
   type StoredState,
+  toSeats,
   toStoredState,
   type Version,
 } from '../../../protocol/documents/game.ts'
 import type { Fields, Room, RoomAccess } from '../../core/index.ts'
 import type { HostMap, SharedDocument } from '../api.ts'
+import type { GameMove, GameOptions, GameSeat } from './api.ts'
 
 /** The name of the game's channel, and of its `hostMap`. */
 export const GAME_NAME = 'waypost/game'
 
-export type MoveRequest = readonly [name: string, argument: unknown]
+/** The channel on which a tab tells each host that it has joined the game. */
+export const JOINED_CHANNEL = 'waypost/game/joined'
+
+export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields>>, Fields>
+
+export type MoveRequest = readonly [name: string, argument: unknown, sentAtMs: number]
 
 export interface DoneReply {
   readonly kind: 'done'
@@ -24,8 +31,10 @@ export interface DoneReply {
 
 export type MoveReply =
   | DoneReply
-  /** With these two, the move has not run. */
-  | { readonly kind: 'not-host' | 'no-seat' }
+  /** The move has failed, and changed nothing. */
+  | { readonly kind: 'declined'; readonly message: string }
+  /** With these, the move has not run. */
+  | { readonly kind: 'not-host' | 'no-seat' | 'newer-tab' }
 
 export interface Table {
   readonly room: Room<Fields>
@@ -34,6 +43,19 @@ export interface Table {
   /** Closes with the room, and ends the game. */
   readonly document: Pick<SharedDocument, 'role' | 'signal' | 'sync'>
   readonly stored: HostMap<{ state: StoredState; seats: readonly Seat[] }>
+}
+
+/** Returns the seats as the application sees them. */
+export function readSeats({ room, stored }: Table, rules: Rules): (GameSeat<Fields> | undefined)[] {
+  const seats = toSeats(stored.get('seats'))
+  const { everyone } = room
+
+  return Array.from({ length: rules.seats ?? 0 }, (_, index) => {
+    const seat = seats[index]
+    const peer = everyone.find(({ connectionId }) => connectionId === seat?.tabs.at(-1))
+
+    return seat ? { player: seat.player, peer } : undefined
+  })
 }
 
 /** Resolves with the first stored state that is wanted, which may be the current one. */

@@ -22,6 +22,7 @@ export {
   dismissDocument,
   fields,
   getAwareness,
+  hostMap,
   joinGame,
   listDocuments,
   openDocument,
