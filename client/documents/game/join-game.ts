@@ -204,7 +204,7 @@ function createMove(table: Table, { moves }: Rules) {
 
   const timeoutError = () =>
     new WaypostError('timeout', 'move: the host did not answer in time', {
-      hint: 'The move may still count. The host may be frozen, read-only, or not have called `joinGame()`.',
+      hint: 'The move may still count. The host may be frozen, or not have called `joinGame()`.',
     })
 
   return async (name: string, argument?: unknown, options: CallOptions = {}) => {
