@@ -97,6 +97,14 @@ export class EditWriter {
     }
   }
 
+  /** Call this for each new connection, whose token may allow the edits that were refused. */
+  retryIfReadOnly(): void {
+    const { state, appendSchedule } = this.#options
+    if (state.writeProblem === 'read-only') {
+      appendSchedule.endPause()
+    }
+  }
+
   /** Sets the alarm for the next entry, unless it is already set for an earlier time. */
   setAlarm(): void {
     const { time, onDue } = this.#options

@@ -70,7 +70,10 @@ export class LogSync {
     this.#connections = new LogConnector({
       ...options,
       state,
-      beginAttempt: () => this.#admission.beginConnection(),
+      beginAttempt: () => {
+        this.#editWriter.retryIfReadOnly()
+        return this.#admission.beginConnection()
+      },
       onFrame: (connection, frame) => this.#receive(connection, frame),
       onDisconnect: () => this.#editWriter.cancelAlarm(),
       onPermanentRefusal: (error) => this.#rosterWriter.rejectTasks(error),

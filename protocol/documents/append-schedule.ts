@@ -140,7 +140,7 @@ export class AppendSchedule {
     this.#pausedUntilMs = nowMs + APPEND_PERIOD_MS
   }
 
-  /** Call this after the log was compacted, which may have freed the space for a refused entry. */
+  /** Call this when a refused entry may succeed now, for example after the log was compacted. */
   endPause(): void {
     this.#pausedUntilMs = 0
   }

@@ -1,8 +1,9 @@
 // Tests `openMailHistory` with whole clients, in virtual time.
 
 import { beforeEach, expect, it } from 'vitest'
+import type { Access } from '../../client/create-token.ts'
 import type { MailHistory } from '../../client/documents/index.ts'
-import { errorCode, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
+import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
 
 let team: Team
 beforeEach(async () => {
@@ -356,3 +357,39 @@ it.each(['at once', 'later', 'in another tab', 'after a reload'])(
     expect(bob.history.messages.map(({ content }) => content)).toEqual(['Hello', 'Lunch?'])
   },
 )
+
+/** Returns Ada's history once the edge has refused a change, because she may only join rooms. */
+async function suspend() {
+  const access: { rights?: Access['rights'] } = {}
+  const tab = await team.device('ada').open({ access })
+  const history = await tab.run((waypost) => team.sdk.openMailHistory<string>(waypost, 'dm'))
+  await team.advance(MINUTE)
+
+  access.rights = ['join']
+  await team.advance(2 * HOUR)
+  await errorCode(tab.run(() => history.send('Hello?', { to: { userId: 'bob' } })))
+  await team.until(() => history.error)
+
+  return { tab, history, access }
+}
+
+it('names the right that a suspended user lacks', async () => {
+  const { history } = await suspend()
+
+  expect(history.error?.code).toBe('not-allowed')
+  expect(history.error?.message).toContain("the right 'send'")
+  expect(history.error).toBe(history.error)
+})
+
+it('drops its error as soon as it has reconnected with the right to write', async () => {
+  const { tab, history, access } = await suspend()
+
+  access.rights = undefined
+  tab.device.goOffline()
+  await team.until(() => history.state === 'reconnecting')
+  tab.device.goOnline()
+  await team.until(() => history.state === 'connected')
+  await team.advance(2 * SECOND)
+
+  expect(history.error).toBeUndefined()
+})

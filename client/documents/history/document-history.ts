@@ -14,6 +14,7 @@ import {
   type Handle,
   Listeners,
   type On,
+  oncePer,
   type Schema,
   type To,
 } from '../../core/index.ts'
@@ -69,6 +70,14 @@ function ignoreIfDeleted(error: WaypostError): void {
   }
 }
 
+/** The user owns the history's document, so only their token can make it read-only. */
+const toMissingRightError = oncePer((_: WaypostError) => {
+  const problem =
+    "the history is saved only on this device, because the user lacks the right 'send'"
+  const hint = "Add it to the user's `rights`. The history then catches up by itself."
+  return new WaypostError('not-allowed', problem, { hint })
+})
+
 export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #host: FeatureHost
   readonly #document: SharedDocument
@@ -118,7 +127,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   get error(): WaypostError | undefined {
-    return this.#document.error
+    const { error } = this.#document
+    return error?.code === 'read-only' ? toMissingRightError(error) : error
   }
 
   get messages(): readonly HistoryMessage<Content>[] {
