@@ -134,7 +134,21 @@ export class UploadQueue<Note> {
     }
   }
 
-  remove({ id, attachments }: QueueEntry<Note>): Promise<void> {
+  remove(entry: QueueEntry<Note>): Promise<void> {
+    return this.#host.storage.commit(this.#prepareRemoval(entry))
+  }
+
+  /** Removes the entry and its files, and adds one that has only their references and this note. */
+  replaceWithNote(entry: QueueEntry<Note>, note: Note): Promise<void> {
+    const { suite, storage } = this.#host
+    const id = toBase64url(suite.random(ENTRY_ID_BYTES))
+    const changes = this.#prepareRemoval(entry)
+    changes.set(this.#folder + id, encodeEntry({ ...entry, id, note }))
+
+    return storage.commit(changes)
+  }
+
+  #prepareRemoval({ id, attachments }: QueueEntry<Note>): Map<string, Uint8Array | undefined> {
     const deletions = new Map([[this.#folder + id, undefined]])
     for (const attachment of attachments) {
       getResumePoints(this.#host).delete(attachment.id)
@@ -144,7 +158,7 @@ export class UploadQueue<Note> {
       }
     }
 
-    return this.#host.storage.commit(deletions)
+    return deletions
   }
 
   async #uploadFile(

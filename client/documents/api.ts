@@ -135,8 +135,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
   /**
    * Deletes one of this document's attachments. For a week, any writer can bring it back with
    * `attach(attachment)`, and the edge then erases it. The edge cannot see references, so removing
-   * one from `doc` does not delete the file. This call needs the edge. A file that is still waiting
-   * on this device is deleted for good.
+   * one from `doc` does not delete the file. This call needs the edge, unless the file is still
+   * waiting on this device. That one is deleted for good, and the edge is told later, like an edit.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document.
    * @example

@@ -5,6 +5,9 @@
 // edge refuses it or its upload keeps failing, it stays, and that becomes the document's `error`.
 // All tabs work on the same queue, with a lock for each file, and tell each other whenever they
 // have changed it.
+//
+// A queued file that is detached offline is deleted at once, but leaves an entry behind until we
+// have told the edge. The edge may have some or all of the file, and others may be waiting for it.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -37,8 +40,9 @@ import { withTabLock } from './tab-lock.ts'
 
 const ACTIVITY = 'uploading attached files'
 
-/** Each entry of a document's queue has one file, and needs no note. */
-type QueuedFile = QueueEntry<null>
+/** Each entry of a document's queue has one file, which is to be uploaded unless it is detached. */
+type Note = 'detached' | null
+type QueuedFile = QueueEntry<Note>
 
 interface Stall {
   readonly entryId: string
@@ -62,8 +66,12 @@ function isRefusal(error: unknown): error is WaypostError {
 
 function uploadError(entry: QueuedFile, cause: WaypostError): WaypostError {
   const { id, name } = fileOf(entry)
-  const problem = `the file '${name}' was not uploaded: ${cause.message}`
-  const hint = 'It waits on this device. `detach()` or `discardUnsent()` gives it up.'
+  const isDetached = entry.note === 'detached'
+  const outcome = isDetached ? 'detached at the edge' : 'uploaded'
+  const problem = `the file '${name}' was not ${outcome}: ${cause.message}`
+  const hint = isDetached
+    ? 'This device will try again. `discardUnsent()` gives that up.'
+    : 'It waits on this device. `detach()` or `discardUnsent()` gives it up.'
 
   return Object.assign(new WaypostError(cause.code, problem, { cause, hint }), { attachmentId: id })
 }
@@ -80,7 +88,7 @@ async function listQueuedFiles(host: FeatureHost, documentId: string): Promise<Q
   }
 
   const { UploadQueue } = await loadAttachments()
-  return new UploadQueue<null>(host.waypost, queueFolder(documentId)).list()
+  return new UploadQueue<Note>(host.waypost, queueFolder(documentId)).list()
 }
 
 export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<string[]> {
@@ -91,7 +99,7 @@ export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<s
 export async function deleteQueuedFiles(host: FeatureHost, documentId: string): Promise<void> {
   for (const entry of await listQueuedFiles(host, documentId)) {
     const { UploadQueue } = await loadAttachments()
-    await new UploadQueue<null>(host.waypost, queueFolder(documentId)).remove(entry)
+    await new UploadQueue<Note>(host.waypost, queueFolder(documentId)).remove(entry)
   }
 }
 
@@ -111,6 +119,8 @@ export class QueuedFiles {
   #stall: Stall | undefined
   /** The number of files that we are uploading, or whose upload by another tab we wait for. */
   #uploadCount = 0
+  /** Stops each of our running uploads, by the id of its entry, when that leaves the queue. */
+  readonly #uploads = new Map<string, AbortController>()
   #pauseTimer: ReturnType<typeof setTimeout> | undefined
 
   /** Reads the queue again, and uploads its files if the document is connected. */
@@ -203,6 +213,12 @@ export class QueuedFiles {
         this.#requestUpload()
       }
 
+      for (const [id, upload] of this.#uploads) {
+        if (!this.#entryIds.includes(id)) {
+          upload.abort()
+        }
+      }
+
       for (const id of this.#refusals.keys()) {
         if (!this.#entryIds.includes(id)) {
           this.#refusals.delete(id)
@@ -225,8 +241,14 @@ export class QueuedFiles {
     const owner = toOwningDocument(this.#document)
 
     if (!(file instanceof Blob)) {
-      const isQueued = (await this.#findEntry(file)) !== undefined
-      return isQueued ? file : attachReference(waypost, file, options, owner)
+      const entry = await this.#findEntry(file)
+      if (entry?.note === 'detached') {
+        throw new WaypostError('not-found', 'attach: the file was detached before its upload', {
+          hint: 'Attach the file itself again.',
+        })
+      }
+
+      return entry !== undefined ? file : attachReference(waypost, file, options, owner)
     }
 
     // A temporary identity stores nothing on disk, and a former member could never upload the file.
@@ -247,11 +269,22 @@ export class QueuedFiles {
 
     // The edge may have even a queued file, if its answer was lost. And an upload that finished
     // after our request would attach the file again, so we make that request under the file's lock.
-    const asWriter: typeof owner.asWriter = (signal, send) =>
+    const detachNow: typeof owner.asWriter = (signal, send) =>
       this.#withLock(entry, signal, async () => {
         await owner.asWriter(signal, send)
         await this.#remove(entry)
       })
+
+    // This takes no lock, because an upload holds it while it waits for the end of the outage.
+    const detachLater = async () => {
+      const queue = await this.#openQueue()
+      await queue.replaceWithNote(entry, 'detached')
+      this.#announceChange()
+    }
+
+    const { synced, role } = this.#document
+    const isOfflineWriter = !synced && role !== undefined && role !== 'read'
+    const asWriter = isOfflineWriter ? detachLater : detachNow
 
     await remove(waypost, attachment, options, { ...owner, asWriter })
     await this.#read()
@@ -347,6 +380,29 @@ export class QueuedFiles {
       return
     }
 
+    const upload = new AbortController()
+    this.#uploads.set(entry.id, upload)
+
+    try {
+      await this.#send(entry, AbortSignal.any([signal, upload.signal]))
+      await this.#remove(entry)
+    } catch (error) {
+      // The upload of a file that has been detached meanwhile is meant to fail.
+      await this.#read()
+      if (this.#entryIds.includes(entry.id)) {
+        throw error
+      }
+    } finally {
+      this.#uploads.delete(entry.id)
+    }
+  }
+
+  async #send(entry: QueuedFile, signal: AbortSignal): Promise<void> {
+    if (entry.note === 'detached') {
+      const { remove, toOwningDocument } = await loadAttachments()
+      return remove(this.#host.waypost, fileOf(entry), { signal }, toOwningDocument(this.#document))
+    }
+
     const queue = await this.#openQueue()
     await queue.upload(entry, signal, (fraction) => {
       if (fraction > 0 && this.#stall !== undefined) {
@@ -354,7 +410,6 @@ export class QueuedFiles {
         this.#onChange()
       }
     })
-    await this.#remove(entry)
   }
 
   #recordInterruption(entry: QueuedFile, cause: unknown): void {
@@ -382,16 +437,16 @@ export class QueuedFiles {
   }
 
   #withLock(
-    { id }: QueuedFile,
+    entry: QueuedFile,
     signal: AbortSignal,
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
-    return withTabLock(this.#host, `${ACTIVITY} ${id}`, signal, work)
+    return withTabLock(this.#host, `${ACTIVITY} ${fileOf(entry).id}`, signal, work)
   }
 
   async #openQueue() {
     const { UploadQueue, toOwningDocument } = await loadAttachments()
     const folder = queueFolder(this.#document.id)
-    return new UploadQueue<null>(this.#host.waypost, folder, toOwningDocument(this.#document))
+    return new UploadQueue<Note>(this.#host.waypost, folder, toOwningDocument(this.#document))
   }
 }

@@ -264,6 +264,56 @@ it('does not bring back a file that is detached while it is queued', async () =>
   expect(await ada.countStoredChunks()).toBe(0)
 })
 
+it('detaches a queued file offline, and tells the edge later, even after a crash', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+
+  expect(await errorCode(ada.tab.run(() => ada.board.detach(photo)))).toBe('none')
+  expect([ada.board.saved, await ada.countStoredChunks()]).toEqual(['device', 0])
+  expect(await errorCode(ada.tab.run(() => ada.board.attach(photo)))).toBe('not-found')
+  expect(await errorCode(bob.download(photo))).toBe('not-uploaded')
+
+  ada.device.crash()
+  const reloaded = await open('ada')
+  ada.device.goOnline()
+  await team.until(() => reloaded.board.saved === 'edge')
+  expect(await errorCode(bob.download(photo))).toBe('not-found')
+})
+
+it("stops another tab's upload of a file that is detached offline", async () => {
+  const { ada, bob } = await openShared()
+  const other = await open('ada')
+  ada.device.goOffline()
+  const photo = await ada.attach(createFile(2 * CHUNK_BYTES))
+  await team.advance(MINUTE)
+
+  // The outage begins when only the chunk that would complete the file is missing.
+  let isDetached = false
+  let lateChunkCount = 0
+  for (const { page } of [ada.tab, other.tab]) {
+    page.intercept = async (request, forward) => {
+      const isFinalChunk = request.url.includes(`${photo.id}/0`)
+      lateChunkCount += Number(isFinalChunk && isDetached)
+      return isFinalChunk && !isDetached ? new FakeResponse('', { status: 503 }) : forward()
+    }
+  }
+  ada.device.goOnline()
+  await team.until(() => ada.board.state === 'connected' && other.board.state === 'connected')
+  await team.advance(3_000)
+  ada.device.goOffline()
+  await team.until(() => other.board.state === 'reconnecting')
+
+  expect(await errorCode(other.tab.run(() => other.board.detach(photo)))).toBe('none')
+  await team.advance(100)
+  isDetached = true
+  ada.device.goOnline()
+  await team.until(() => ada.board.saved === 'edge' && other.board.saved === 'edge')
+
+  expect([lateChunkCount, ada.board.error]).toEqual([0, undefined])
+  expect(await errorCode(bob.download(photo))).toBe('not-found')
+})
+
 it('keeps the file of a removed member until it is discarded', async () => {
   const { ada, bob } = await openShared()
   bob.device.goOffline()
