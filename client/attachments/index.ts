@@ -38,6 +38,7 @@ import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
 import { copyIntoDocument } from './copy.ts'
+import { retryWhileMissing } from './missing-files.ts'
 import { belongsTo, type OwningDocument, sendChange, toAddress } from './owning-document.ts'
 import { chunkUpload, uploadedFraction } from './requests.ts'
 import { FileSealer, newAttachmentId } from './sealing.ts'
@@ -173,6 +174,18 @@ export async function download(
 
     return new File(parts, reference.name, { type: reference.type })
   })
+}
+
+/** Like `download`, but keeps looking for a document's missing file. `useAttachment` calls this. */
+export function downloadWhenAvailable(
+  waypost: Waypost,
+  attachment: Attachment,
+  options: AttachmentDownloadOptions & { readonly signal: AbortSignal },
+  onMissing: (error: WaypostError) => void,
+): Promise<File> {
+  const host = getFeatureHost(waypost, 'attachments')
+  const tryOnce = () => download(waypost, attachment, options)
+  return retryWhileMissing(host, attachment, options.signal, tryOnce, onMissing)
 }
 
 export async function stream(

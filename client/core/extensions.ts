@@ -20,6 +20,8 @@ export interface Extensions
   addMedia?(room: Room<Fields>, ...args: Parameters<Room['addMedia']>): () => void
   /** Called when the application has blocked or unblocked a peer. */
   onBlockChange?(): void
+  /** Called when a client, perhaps this one, has connected to an open document at the edge. */
+  onDocumentJoin?(documentId: string): void
 }
 
 /**

@@ -42,6 +42,7 @@ interface Options {
   readonly peers: Pick<PeerSync, 'setOffline'>
   random(): number
   onDropped(reason: string): void
+  onJoin?(): void
   /** Runs the tasks that encrypt and send, one at a time. */
   enqueueOutgoing(task: () => Promise<void>): void
   applyEdit(update: Uint8Array, sender: { mayBeOwn: boolean }): void
@@ -232,6 +233,7 @@ export class LiveFrames {
     this.#options.presenceSync.announce()
     this.#sendUnloggedEdits()
     this.#sweeper.restart()
+    this.#options.onJoin?.()
     this.#options.onChange()
   }
 

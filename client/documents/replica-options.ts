@@ -16,6 +16,8 @@ export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'>
   freeStorage(): Promise<boolean>
   /** Counts a frame or an update that was ignored. */
   onDropped(reason: string): void
+  /** Called when a client, perhaps this one, has connected to the document at the edge. */
+  onJoin?(): void
 }
 
 /** The `schema` of a replica for which the application has named no version of its data model. */

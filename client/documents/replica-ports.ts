@@ -49,6 +49,7 @@ export function createReplicaPorts(
     suite: host.suite,
     storage: { ...host.storage, commit: (changes: Changes) => notes.commitWithNotes(changes) },
     onDropped: host.report.dropped,
+    onJoin: () => getExtensions(host).onDocumentJoin?.(id),
     time: REAL_TIME,
     dateMs: wallClockMs,
     random: Math.random,

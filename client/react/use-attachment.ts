@@ -2,7 +2,8 @@
 // hook creates an object URL for the file, and revokes it afterwards.
 
 import { useCallback, useEffect, useState } from 'react'
-import { type Attachment, attachments } from '../attachments.ts'
+import type { Attachment } from '../attachments.ts'
+import { loadCode } from '../core/index.ts'
 import type { Waypost } from '../index.ts'
 import type { HookError, Pending } from './types.ts'
 import { useResolved, useSelected } from './values.ts'
@@ -13,7 +14,10 @@ export interface AttachmentStatus {
   readonly progress: number
   /** True while the file has not arrived, and the client is not connected to the edge. */
   readonly isWaitingForEdge: boolean
-  /** True while the device that attached the file has not uploaded it. The hook keeps looking. */
+  /**
+   * True while the device that attached the file has not uploaded it. The hook keeps looking, and
+   * is quickest while the file's document is open.
+   */
   readonly isWaitingForUpload: boolean
   /**
    * Why the download has failed. Waiting for the edge or for the upload is not a failure. After
@@ -37,9 +41,7 @@ interface DownloadReport {
   readonly state: DownloadState
 }
 
-/** The first and the longest pause before we look again for a document's missing file. */
-const MISSING_RETRY_BASE_MS = 1_000
-const MISSING_RETRY_MAX_MS = 300_000
+const loadAttachments = () => loadCode(() => import('../attachments/index.ts'))
 
 const STARTING: DownloadState = { kind: 'loading', progress: 0 }
 
@@ -126,33 +128,19 @@ function useDownload(
     const location = fingerprint(attachment, LOCATION_FIELDS)
     const onProgress = (progress: number) => show({ kind: 'loading', progress })
     const options = { signal, onProgress, cache: true, ...(maxBytes !== undefined && { maxBytes }) }
-    let timer: ReturnType<typeof setTimeout> | undefined
+    const showFailure = (error: HookError) => show({ kind: 'failed', error, location })
 
-    const start = (retryDelayMs: number) =>
-      attachments.download(waypost, attachment, options).then(
-        (file) => {
-          if (!signal.aborted) {
-            url = URL.createObjectURL(file)
-            show({ kind: 'done', url })
-          }
-        },
-        (error) => {
-          show({ kind: 'failed', error, location })
-
-          const mayBeRestored = error.code === 'not-found' && attachment.document !== undefined
-          const mayArriveLater = error.code === 'not-uploaded' || mayBeRestored
-          if (mayArriveLater && !signal.aborted) {
-            const nextDelayMs = Math.min(2 * retryDelayMs, MISSING_RETRY_MAX_MS)
-            timer = setTimeout(() => start(nextDelayMs), retryDelayMs)
-          }
-        },
-      )
-
-    void start(MISSING_RETRY_BASE_MS)
+    loadAttachments()
+      .then((code) => code.downloadWhenAvailable(waypost, attachment, options, showFailure))
+      .then((file) => {
+        if (!signal.aborted) {
+          url = URL.createObjectURL(file)
+          show({ kind: 'done', url })
+        }
+      }, showFailure)
 
     return () => {
       controller.abort()
-      clearTimeout(timer)
       setReport(undefined)
 
       if (url !== undefined) {

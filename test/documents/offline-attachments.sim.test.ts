@@ -314,6 +314,28 @@ it("stops another tab's upload of a file that is detached offline", async () => 
   expect(await errorCode(bob.download(photo))).toBe('not-found')
 })
 
+it('finds an awaited file soon after its uploader is back, and rarely asks until then', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+
+  const problems: string[] = []
+  let file: File | undefined
+  await bob.tab.run((waypost) => {
+    const { signal } = bob.board
+    void team.sdk
+      .downloadWhenAvailable(waypost, photo, { signal }, ({ code }) => problems.push(code))
+      .then((downloaded) => (file = downloaded))
+  })
+  await team.advance(10 * MINUTE)
+  expect(problems).toEqual(Array(10).fill('not-uploaded'))
+
+  ada.device.goOnline()
+  await team.until(() => ada.board.saved === 'edge')
+  await team.advance(3_000)
+  expect(file?.name).toBe('photo.png')
+})
+
 it('keeps the file of a removed member until it is discarded', async () => {
   const { ada, bob } = await openShared()
   bob.device.goOffline()

@@ -2,6 +2,7 @@
 // available there, export it here. This file is bundled with the product, so import only its type.
 
 export * as Y from 'yjs'
+export { downloadWhenAvailable } from '../../../../client/attachments/index.ts'
 export { attachments } from '../../../../client/attachments.ts'
 export { getClient } from '../../../../client/core/client.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
