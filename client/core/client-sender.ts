@@ -24,6 +24,7 @@ const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${importHint('ma
 /** What sending needs from the client (client.ts). */
 interface SendingClient extends SenderServices {
   readonly isClosed: boolean
+  readonly closedError: WaypostError | undefined
   readonly rooms: RoomRegistry
   hasFeature(feature: FeatureName): boolean
   requireFeature(feature: FeatureName, what: string): void
@@ -92,6 +93,10 @@ export class ClientSender implements ChannelOwner {
 
   /** Throws if nothing may be sent to this recipient. */
   assertMaySend(to?: To): void {
+    if (this.#client.closedError) {
+      throw this.#client.closedError
+    }
+
     // This throws if the recipient's user has a new key that is not approved yet.
     this.#client.features?.extensions.checkKey?.(to)
 

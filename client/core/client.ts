@@ -92,12 +92,13 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   monitor: Monitor | undefined
   /** Set when the reports start to include traces. */
   roomTracer: Tracer | undefined
+  /** What calls fail with after closing. It is `closed` only if no failure is to blame. */
+  closedError: WaypostError | undefined
 
   readonly #featureNames: readonly string[]
   /** Does its work only once, however often it is called. */
   readonly #startVerifying: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
-  #isClosed = false
   #lastUpdateNumber = 0
 
   constructor(parts: ClientParts, setup: FeatureSetup) {
@@ -159,7 +160,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   }
 
   get isClosed(): boolean {
-    return this.#isClosed
+    return this.closedError !== undefined
   }
 
   /** Number of the application's reliable messages that have not been delivered yet. */
@@ -269,8 +270,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #ensureStreams = lazy(async () => {
     // A stream's message may be waiting for this code, and dropping it would corrupt every stream
     // on its link. So we retry the download for as long as the client is open.
-    const code = await loadStreams({ retryWhile: () => !this.#isClosed }).catch(() => undefined)
-    if (code === undefined || this.#isClosed) {
+    const code = await loadStreams({ retryWhile: () => !this.isClosed }).catch(() => undefined)
+    if (code === undefined || this.isClosed) {
       throw new WaypostError('closed', 'this Waypost is closed')
     }
 
@@ -339,14 +340,14 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * leaves each room.
    */
   async close(reason?: WaypostError): Promise<void> {
-    if (this.#isClosed) {
+    if (this.isClosed) {
       return
     }
 
     // If the user has to log in again, `explain` replaces the reason with the error `signed-out`.
     const error = this.parts.login?.explain(reason) ?? reason
 
-    this.#isClosed = true
+    this.closedError = error ?? new WaypostError('closed', 'this Waypost is closed')
     this.parts.failures.close()
 
     for (const stop of this.#stopWatching) {
@@ -365,7 +366,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     await Promise.allSettled([saved])
 
     this.parts.edges.close()
-    this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
+    this.channels.close(this.closedError)
     this.links.close()
 
     await this.#releaseIdentity(error)

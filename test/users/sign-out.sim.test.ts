@@ -81,7 +81,11 @@ it('forgetting an identity closes its clients, and only those', async () => {
   await onLaptop.run(() => team.sdk.identities.forget('ada'))
 
   expect(await onLaptop.closeCode()).toBe('signed-out')
-  expect(await errorCode(join(onLaptop))).toBe('closed')
+  expect(await errorCode(join(onLaptop))).toBe('signed-out')
+
+  const to = { userId: 'bob' }
+  const sending = onLaptop.run((waypost) => waypost.channel('dm').send('Hi', { to }))
+  expect(await errorCode(sending)).toBe('signed-out')
   await join(onPhone)
 })
 

@@ -17,7 +17,7 @@ import { RoomView, type ViewServices } from './room-view.ts'
 
 /** What joining needs from the client (../client.ts). */
 interface JoiningClient extends ViewServices {
-  readonly isClosed: boolean
+  readonly closedError: WaypostError | undefined
   readonly rooms: RoomRegistry
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
   registerHandle(handle: Room<Fields>): void
@@ -32,8 +32,8 @@ export async function joinRoom(
   const { presence = {}, password, timeoutMs, signal } = options
   checkPresence(presence)
 
-  if (client.isClosed) {
-    throw new WaypostError('closed', 'this Waypost is closed')
+  if (client.closedError) {
+    throw client.closedError
   }
 
   if (signal?.aborted) {
