@@ -34,6 +34,8 @@ export interface StoredState {
   readonly history: History
   /** The last deadline that a host has run, so that no host runs it again. */
   readonly expiredAtMs?: number | undefined
+  /** The top-level fields that `initial()` has supplied so far. A move may have deleted some. */
+  readonly fields?: readonly string[]
 }
 
 /** A seat is free if it is null. */
@@ -48,6 +50,8 @@ export type Seat = {
 export interface Tab {
   readonly player: string
   readonly connectionId: string
+  /** True if the tab wants no seat. */
+  readonly isWatching?: boolean | undefined
 }
 
 export interface Seating {
@@ -59,20 +63,23 @@ export interface Seating {
 
 /**
  * Players keep their seats for as long as they have a tab in the game, and for `SEAT_HOLD_MS` after
- * that. Free seats go to the others, in the order of `present`.
+ * that. There is no such wait if their last tab begins to watch. Free seats go to the others, in
+ * the order of `present`.
  */
 export function assignSeats(
   seats: readonly Seat[],
   present: readonly Tab[],
   { count, nowMs, hasSeenPlayers }: Seating,
 ): Seat[] {
-  const waiting = new Set(present.map(({ player }) => player))
+  const playing = present.filter((tab) => !tab.isWatching)
+  const watching = present.filter((tab) => tab.isWatching).map((tab) => tab.connectionId)
+  const waiting = new Set(playing.map(({ player }) => player))
 
   const seatFor = (player: string, knownTabs: readonly string[]): Seat => {
     waiting.delete(player)
 
     // Hosts may have seen the tabs arrive in different orders, so the stored order comes first.
-    const open = present.filter((tab) => tab.player === player).map((tab) => tab.connectionId)
+    const open = playing.filter((tab) => tab.player === player).map((tab) => tab.connectionId)
     const stillOpen = knownTabs.filter((tab) => open.includes(tab))
     return { player, tabs: [...new Set([...stillOpen, ...open])] }
   }
@@ -94,13 +101,45 @@ export function assignSeats(
       return null
     }
 
-    return waiting.has(seat.player) ? seatFor(seat.player, seat.tabs) : hold(seat)
+    if (waiting.has(seat.player)) {
+      return seatFor(seat.player, seat.tabs)
+    }
+
+    const isGivenUp = seat.tabs.some((tab) => watching.includes(tab))
+    return isGivenUp ? null : hold(seat)
   })
 
   return kept.map((seat) => {
     const [next] = waiting
     return seat === null && next !== undefined ? seatFor(next, []) : seat
   })
+}
+
+/**
+ * A stored state outlives a change of the rules, so this adds the top-level fields that are new in
+ * `initial`. It does not bring back a field that a move has deleted.
+ */
+export function addNewFields(stored: StoredState, initial: unknown): StoredState {
+  if (!isPlainObject(stored.state) || !isPlainObject(initial)) {
+    return stored
+  }
+
+  const known = Array.isArray(stored.fields) ? stored.fields : []
+  const added = Object.entries(initial).filter(([name]) => !known.includes(name))
+  if (added.length === 0) {
+    return stored
+  }
+
+  return {
+    ...stored,
+    state: { ...Object.fromEntries(added), ...stored.state },
+    fields: [...known, ...added.map(([name]) => name)],
+  }
+}
+
+/** Unlike `typeof`, this excludes arrays, maps, sets, dates and bytes. */
+function isPlainObject(value: unknown): value is object {
+  return Object.prototype.toString.call(value) === '[object Object]'
 }
 
 /** Returns the deadline that the rules have read from the state, unless it has been run. */

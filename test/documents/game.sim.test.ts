@@ -2,6 +2,7 @@
 
 import { stripTypeScriptTypes } from 'node:module'
 import { expect, expectTypeOf, it } from 'vitest'
+import type { GameOptions } from '../../client/documents/index.ts'
 import { DEPTH_MAX } from '../../protocol/core/base/cbor-format.ts'
 import {
   errorCode,
@@ -18,16 +19,13 @@ const joinRoom = (tab: Tab) => tab.run((waypost) => waypost.join('game', { passw
 /** A game of two seats whose state lists its moves. The first to enter is the host. */
 async function startTable() {
   const team = await startTeam()
-  /** Each call of a move or of `initial`, on any host. */
+  /** Each call of a move, on any host. */
   const runs: string[] = []
 
   const join = (room: Awaited<ReturnType<typeof joinRoom>>) =>
     team.sdk.joinGame(room, {
       seats: 2,
-      initial: () => {
-        runs.push('initial')
-        return { words: [] as string[] }
-      },
+      initial: () => ({ words: [] as string[] }),
       moves: {
         say(state, word: string) {
           runs.push(word)
@@ -130,7 +128,7 @@ it('names a frozen host as the cause, and sends only the later moves to the next
   ada.tab.page.suspend()
   const moves = () => Promise.all(['lost', 'second', 'third'].map(bob.say))
   expect(await bob.tab.run(moves, 10 * SECOND)).toEqual(['host-changed', 'none', 'none'])
-  expect(runs).toEqual(['initial', 'second', 'third'])
+  expect(runs).toEqual(['second', 'third'])
 
   ada.tab.page.resume()
   await team.until(() => ada.game.state.words.includes('third'))
@@ -150,7 +148,7 @@ it('follows a host that steps down during a move, and keeps its seat', async () 
 
   expect([outcomes, runs]).toEqual([
     ['none', 'none'],
-    ['initial', 'one', 'two'],
+    ['one', 'two'],
   ])
   expect([cy.room.host.userId, cy.seated(), cy.rollbacks]).toEqual(['bob', 'ada,bob', []])
 })
@@ -164,7 +162,7 @@ it('does not repeat a move whose host has left', async () => {
   await bob.tab.run(() => bob.say('next'))
   await team.advance(10 * SECOND)
 
-  expect(runs).toEqual(['initial', 'kept', 'next'])
+  expect(runs).toEqual(['kept', 'next'])
   expect([bob.game.state.words, bob.rollbacks]).toEqual([['kept', 'next'], []])
 })
 
@@ -202,7 +200,7 @@ it("seats a user's newest tab, and gives a free seat to a spectator", async () =
   await team.advance(25 * SECOND)
   const di = await enter('di')
   expect([di.seated(), di.game.state.words]).toEqual(['di,', ['new tab']])
-  expect(runs).toEqual(['initial', 'new tab'])
+  expect(runs).toEqual(['new tab'])
 })
 
 it('runs a move once if the host has joined twice, and discards a move that fails', async () => {
@@ -213,7 +211,7 @@ it('runs a move once if the host has joined twice, and discards a move that fail
 
   const count = await bob.tab.run(() => bob.game.move('say', 'once'))
   expectTypeOf(count).toEqualTypeOf<number>()
-  expect([count, runs]).toEqual([1, ['initial', 'once']])
+  expect([count, runs]).toEqual([1, ['once']])
 })
 
 it('resolves a move only once the state shows it', async () => {
@@ -266,7 +264,9 @@ it('runs moves although a read-only peer has been in the room for the longest ti
 
   await ada.tab.close()
   await bob.tab.close()
-  await team.advance(SECOND)
+
+  // Cy gets a seat once it is no longer held.
+  await team.advance(25 * SECOND)
   expect(await cy.tab.run(() => cy.say('hello'))).toBe('none')
 })
 
@@ -280,7 +280,7 @@ it('keeps the state and the seats through a restart of the edge', async () => {
 
   expect(await ada.tab.run(() => ada.say('after'))).toBe('none')
   expect([ada.game.state.words, cy.seated()]).toEqual([['before', 'after'], 'ada,bob'])
-  expect([runs, bob.rollbacks]).toEqual([['initial', 'before', 'after'], []])
+  expect([runs, bob.rollbacks]).toEqual([['before', 'after'], []])
 })
 
 it('holds the seat of a player who reloads, through a change of host', async () => {
@@ -317,7 +317,7 @@ it('never runs a move that waited for a frozen host, even if nobody moves again'
 
   ada.tab.page.resume()
   await team.advance(20 * SECOND)
-  expect([runs, ada.game.state.words, bob.game.state.words]).toEqual([['initial'], [], []])
+  expect([runs, ada.game.state.words, bob.game.state.words]).toEqual([[], [], []])
 })
 
 it('tells the player why a move was refused', async () => {
@@ -381,6 +381,13 @@ it('runs a deadline once, even if it stays in the state and the host changes', a
   await team.advance(5 * SECOND)
 
   expect(bob.game.state.runs).toBe(1)
+})
+
+it('does not compile a deadline that returns a new state', () => {
+  type Deadline = NonNullable<GameOptions<{ runs: number }, object>['deadline']>
+
+  expectTypeOf(() => {}).toExtend<Deadline['run']>()
+  expectTypeOf(() => ({ runs: 0 })).not.toExtend<Deadline['run']>()
 })
 
 it('says that the host may not have joined the game', async () => {

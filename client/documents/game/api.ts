@@ -4,12 +4,16 @@ import type { CallOptions, DeclaredPresence, On, Room, RoomPeer } from '../../co
 import type { SharedDocument } from '../api.ts'
 
 /**
- * The options of `joinGame()`, which must be the same for all players. `timeoutMs` and `signal`
- * apply to joining.
+ * The options of `joinGame()`, which must be the same for all players, except for `watch`.
+ * `timeoutMs` and `signal` apply to joining.
  */
 export interface GameOptions<State, Moves, Presence extends object = DeclaredPresence>
   extends CallOptions {
-  /** Returns the first state. Only the host calls it, so it may be random. */
+  /**
+   * Returns the first state. Every tab calls it, but only the host's result is stored, so it may be
+   * random. A read-only tab shows its own result until then. A top-level field that you add later
+   * is added to stored states too.
+   */
   initial(): State
   /** What the players can do, by name. */
   readonly moves: Moves
@@ -20,26 +24,35 @@ export interface GameOptions<State, Moves, Presence extends object = DeclaredPre
    * move.
    */
   readonly seats?: number
+  /** Pass true to join without taking a seat. See `game.setWatching()`. Default: false. */
+  readonly watch?: boolean
   /**
    * A time limit. `at` reads a time on the clock `room.now()` from the state, or returns undefined
    * for none. When that time comes, whoever is the host calls `run` once, which changes the state
-   * as a move does.
+   * as a move does, and so must not return a new one.
    */
   readonly deadline?: {
     at(state: NoInfer<State>): number | undefined
-    run(state: NoInfer<State>, info: Pick<GameMoveInfo<Presence>, 'seats'>): void
+    run(state: NoInfer<State>, info: Pick<GameMoveInfo<Presence>, 'seats'>): NotAState
   }
   /**
    * Keeps a part of the state in another document, for example for a leaderboard. Each host writes
-   * what `select` returns to the `hostMap` called `name`, with the room's name as the key. The
-   * entry follows the state through a rollback, so keep past results in the state too.
+   * what `select` returns to the `hostMap` called `name`, with the room's name as the key, or
+   * deletes the entry for undefined. A room has only this entry, so keep past results in the state.
+   * A host that cannot write to the document logs an error, and the next host catches up.
    */
   readonly publish?: {
-    readonly document: Pick<SharedDocument, 'doc'>
+    readonly document: Pick<SharedDocument, 'doc' | 'role' | 'saved' | 'error' | 'signal'> & {
+      on(event: 'status', listener: () => void, options: { signal: AbortSignal }): unknown
+    }
     readonly name: string
     select(state: NoInfer<State>): unknown
   }
 }
+
+/** What a game's `deadline.run` may return. `void` alone would also accept a new state. */
+// biome-ignore lint/suspicious/noConfusingVoidType: a function without `return` must be accepted
+type NotAState = void | boolean | number | string | null
 
 /** A seat that is taken. */
 export interface GameSeat<Presence extends object = DeclaredPresence> {
@@ -55,24 +68,25 @@ export interface GameMoveInfo<Presence extends object = DeclaredPresence> {
   readonly from: RoomPeer<Presence>
   /** Its `userId`, or without logins its peer id. Use it as the key of a score. */
   readonly player: string
-  /** Its index in `seats`, or -1 in a game without seats. */
-  readonly seat: number
+  /** Its index in `seats`, or undefined in a game without seats. */
+  readonly seat: number | undefined
   /** The same as `game.seats`. */
   readonly seats: readonly (GameSeat<Presence> | undefined)[]
 }
 
 /**
- * Runs on the host, and changes `state` in place. Its result is the reply to the player, and must
- * not be a new state. To refuse the move, throw an error: the state stays as it was, and the player
- * gets the message. A move must not be async or have other effects, because it may be undone. Give
- * `argument` a type, but check it too, because a modified client can send anything.
+ * Runs on the host, and changes `state` in place. Its result is the reply to the player, so
+ * returning a new state does not work. To refuse the move, throw an error: the state stays as it
+ * was, and the player gets the message. A move must not be async or have other effects, because it
+ * may be undone. Give `argument` a type, but check it too, because a modified client can send
+ * anything.
  */
 export type GameMove<State, Presence extends object = DeclaredPresence> = {
   // Only a method lets the application declare a narrower type for `argument`.
   move(state: State, argument: unknown, info: GameMoveInfo<Presence>): unknown
 }['move']
 
-/** A value that is read-only at every depth. */
+/** A value that is read-only at every depth. Use it for helpers that read `game.state`. */
 export type Frozen<Value> = Value extends Date | ArrayBufferView
   ? Value
   : Value extends ReadonlyMap<infer Key, infer Item>
@@ -116,6 +130,16 @@ export interface Game<
       ? [argument?: Parameters<Moves[Name]>[1], options?: CallOptions]
       : [argument: Parameters<Moves[Name]>[1], options?: CallOptions]
   ): Promise<ReturnType<Moves[Name]>>
+  /**
+   * With true, this tab gives up its seat at once, and only watches. With false, it takes a seat as
+   * soon as one is free. Resolves once `seat` shows the outcome.
+   *
+   * @throws {WaypostError} `not-allowed` if a read-only tab asks to play.
+   * @example
+   * const game = await joinGame(room, { seats: 2, initial: () => ({}), moves: {} })
+   * await game.setWatching(true)
+   */
+  setWatching(isWatching: boolean, options?: CallOptions): Promise<void>
   /**
    * `change` means that `state` or `seats` has changed, which includes a player's presence.
    * `rollback` means that a new host has undone moves that this tab had shown. It passes the state

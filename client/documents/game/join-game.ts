@@ -2,9 +2,14 @@
 // document, and a move is a request to the room's host.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { orAborted, SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { isRollback, type StoredState, toStoredState } from '../../../protocol/documents/game.ts'
+import {
+  addNewFields,
+  isRollback,
+  type StoredState,
+  toStoredState,
+} from '../../../protocol/documents/game.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -15,16 +20,10 @@ import {
 } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { hostMap } from '../host-map.ts'
+import { getAttendance, informHost, keepHostInformed } from './attendance.ts'
 import { Judge } from './judge.ts'
 import { sendMove, waitUntilShown } from './send-move.ts'
-import {
-  GAME_NAME,
-  JOINED_CHANNEL,
-  type Rules,
-  readSeats,
-  type Table,
-  waitForState,
-} from './table.ts'
+import { GAME_NAME, isReadOnly, type Rules, readSeats, type Table, waitForState } from './table.ts'
 
 type OpenDocument = (options: CallOptions) => Promise<SharedDocument>
 
@@ -35,7 +34,7 @@ export async function startGame(room: Table['room'], rules: Rules, openDocument:
   const { timeoutMs = DEFAULT_TIMEOUT_MS } = rules
   const timeoutError = () =>
     new WaypostError('timeout', `joinGame did not finish in ${timeoutMs} ms`, {
-      hint: 'The edge may be unreachable, or the host may be read-only or not have called `joinGame()`.',
+      hint: 'The edge may be unreachable, or the host may not have called `joinGame()`.',
     })
   const limits = { timeoutMs, signal: rules.signal, closed: room.signal, timeoutError }
 
@@ -43,19 +42,24 @@ export async function startGame(room: Table['room'], rules: Rules, openDocument:
     const document = await openDocument({ signal, timeoutMs })
 
     try {
-      const table: Table = { room, access, document, stored: hostMap(document, GAME_NAME, room) }
+      const stored: Table['stored'] = hostMap(document, GAME_NAME, room)
+      const table: Table = { room, access, attendance: getAttendance(room), document, stored }
+      table.attendance.isWatching = rules.watch ?? false
+
       const judge = new Judge(table, rules)
       if (rules.seats !== undefined) {
-        askForSeat(table)
+        keepHostInformed(table)
       }
 
       await Promise.all([document.sync({ signal, timeoutMs }), judge.update()])
 
-      // In a new game, a player has to wait until the host has written the first state.
-      const ended = AbortSignal.any([signal, document.signal])
-      const first = await waitForState(table, () => true, ended)
+      // In a new game, a player has to wait until the host has written the first state. A read-only
+      // tab may be alone, and then nobody would write it.
+      if (!isReadOnly(table)) {
+        await waitForState(table, () => true, AbortSignal.any([signal, document.signal]))
+      }
 
-      return createGame(table, rules, first)
+      return createGame(table, rules, judge)
     } catch (error) {
       // The caller needs to know why joining has failed, and not why closing has.
       await document.close().catch(logToConsole)
@@ -71,6 +75,7 @@ function checkRules(rules: Rules): void {
     'seats',
     'deadline',
     'publish',
+    'watch',
     'timeoutMs',
     'signal',
   ])
@@ -96,29 +101,6 @@ function checkRules(rules: Rules): void {
   }
 }
 
-/** Tells each host that we have joined, and again after an outage, in which it may forget us. */
-function askForSeat({ room, document }: Table): void {
-  const ask = async () => {
-    const { host } = room
-    if (host.isSelf || room.state !== 'connected' || document.role === 'read') {
-      return
-    }
-
-    try {
-      await room.channel<null>(JOINED_CHANNEL).send(null, { to: host, signal: document.signal })
-    } catch (error) {
-      const willAskAgain = room.host !== host || room.state !== 'connected'
-      if (!willAskAgain && !document.signal.aborted) {
-        logToConsole(error)
-      }
-    }
-  }
-
-  room.on('host', ask, { signal: document.signal })
-  room.on('state', ask, { signal: document.signal })
-  void ask()
-}
-
 /** Bytes cannot be frozen, and only the types keep a Map or a Set from being changed. */
 function deepFreeze<Value>(value: Value): Value {
   if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) {
@@ -133,15 +115,19 @@ function deepFreeze<Value>(value: Value): Value {
   return Object.freeze(value)
 }
 
-function createGame(table: Table, rules: Rules, first: StoredState) {
+function createGame(table: Table, rules: Rules, judge: Judge) {
   const { room, stored, document } = table
   const untilClosed = { signal: document.signal }
 
   type Events = { change(): void; rollback(previous: unknown): void }
   const listeners = new Listeners<Events>('game', ['change', 'rollback'])
 
-  // A newer state may have arrived since `first`, before we began to listen.
-  let current = deepFreeze(toStoredState(stored.get('state')) ?? first)
+  // We show our own initial values in place of those that no host has written yet. They are copied,
+  // because what we show is frozen.
+  const initial = structuredClone(rules.initial())
+  const toShown = (latest: StoredState) => deepFreeze(addNewFields(latest, initial))
+
+  let current = toShown(toStoredState(stored.get('state')) ?? { state: initial, history: [] })
   let seats = readSeats(table, rules)
 
   /** Returns true if the seats have changed. A peer is a new object after each of its changes. */
@@ -158,7 +144,7 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
   const onStored = (changes: readonly { key: string; value: unknown }[]) => {
     const previous = current
     const changed = toStoredState(changes.find(({ key }) => key === 'state')?.value)
-    current = deepFreeze(changed) ?? previous
+    current = changed === undefined ? previous : toShown(changed)
     updateSeats()
 
     if (isRollback(previous.history, current.history)) {
@@ -192,7 +178,50 @@ function createGame(table: Table, rules: Rules, first: StoredState) {
       return index === -1 ? undefined : index
     },
     move: createMove(table, rules),
+    setWatching: createSetWatching(table, rules, judge, (check) => on('change', check)),
     on,
+  }
+}
+
+function createSetWatching(
+  table: Table,
+  rules: Rules,
+  judge: Judge,
+  onChange: (listener: () => void) => () => void,
+) {
+  const { document } = table
+
+  /** True once the host has freed our seat, or has given us one if it can. */
+  const isSeatSettled = () => {
+    const seats = readSeats(table, rules)
+    const hasSeat = seats.some((seat) => seat?.peer?.isSelf)
+    return table.attendance.isWatching ? !hasSeat : hasSeat || !seats.includes(undefined)
+  }
+
+  return async (isWatching: boolean, options: CallOptions = {}) => {
+    checkOptions('setWatching', options, ['timeoutMs', 'signal'])
+    if (typeof isWatching !== 'boolean') {
+      throw new TypeError('setWatching: pass true or false')
+    }
+
+    if (!isWatching && isReadOnly(table)) {
+      throw new WaypostError('not-allowed', 'setWatching: this tab is read-only')
+    }
+
+    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
+    const limits = { ...options, timeoutMs, closed: document.signal }
+
+    await within('setWatching', limits, async (signal) => {
+      table.attendance.isWatching = isWatching
+      await Promise.all([informHost(table), judge.update()])
+
+      const { promise, resolve } = Promise.withResolvers<void>()
+      const check = () => isSeatSettled() && resolve()
+      const stop = onChange(check)
+      check()
+
+      await orAborted(promise, signal).finally(stop)
+    })
   }
 }
 
@@ -211,6 +240,13 @@ function createMove(table: Table, { moves }: Rules) {
     checkOptions('move', options, ['timeoutMs', 'signal'])
     if (!Object.hasOwn(moves, name)) {
       throw new TypeError(`move: '${name}' is not in \`moves\``)
+    }
+
+    if (isReadOnly(table) || table.attendance.isWatching) {
+      const reason = isReadOnly(table) ? 'is read-only' : 'only watches'
+      throw new WaypostError('not-allowed', `move '${name}': this tab ${reason}`, {
+        hint: 'Offer moves only to a tab that plays. In a game with seats, check `game.seat`.',
+      })
     }
 
     // The caller may change the argument while the move waits for its turn.

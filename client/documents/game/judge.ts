@@ -7,6 +7,7 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import {
+  addNewFields,
   assignSeats,
   extendHistory,
   mayHaveFrozen,
@@ -21,19 +22,20 @@ import {
 import { isLaterTerm } from '../../../protocol/documents/host-writes.ts'
 import {
   type Alarm,
-  type Contact,
   type Fields,
   logToConsole,
   nowMs,
   type RoomPeer,
   setAlarm,
 } from '../../core/index.ts'
-import { hostMap } from '../host-map.ts'
 import type { GameMoveInfo } from './api.ts'
+import { listTabs, playerOf } from './attendance.ts'
+import { Publisher } from './publisher.ts'
 import { encode, explainFailure, runMove } from './run-move.ts'
 import {
   type DoneReply,
   GAME_NAME,
+  isReadOnly,
   JOINED_CHANNEL,
   type MoveReply,
   type MoveRequest,
@@ -49,36 +51,27 @@ import {
  */
 const claimedRequests = /* @__PURE__ */ new WeakSet<object>()
 
-/**
- * For each room, the connection ids of the tabs that have told us that they joined the game. They
- * do not tell us again if our own `joinGame()` fails and is repeated, so this outlives a judge.
- */
-const joinedTabs = /* @__PURE__ */ new WeakMap<object, Set<string>>()
-
-const playerOf = ({ userId, id }: Contact) => userId ?? id
-
 export class Judge {
   readonly #table: Table
   readonly #rules: Rules
   /** The sync with which our latest term began. One that has failed is forgotten, and repeated. */
   #takeover: { readonly term: number; readonly sync: Promise<void> } | undefined
   #syncedTerm: number | undefined
-  readonly #joined: Set<string>
+  readonly #publisher: Publisher | undefined
   #hasSeenPlayers = false
   #alarm: Alarm | undefined
-  #published: { readonly term: number; readonly bytes: Uint8Array } | undefined
 
   constructor(table: Table, rules: Rules) {
     this.#table = table
     this.#rules = rules
+    this.#publisher = rules.publish && new Publisher(table, rules.publish)
 
     const { room, stored, document } = table
     const untilClosed = { signal: document.signal }
     document.signal.addEventListener('abort', () => this.#alarm?.cancel())
 
-    this.#joined = joinedTabs.get(room) ?? new Set()
-    joinedTabs.set(room, this.#joined)
-    room.on('leave', ({ connectionId }) => this.#joined.delete(connectionId), untilClosed)
+    const { others } = table.attendance
+    room.on('leave', ({ connectionId }) => others.delete(connectionId), untilClosed)
 
     // No call waits for these updates. If one fails, the next event or move repeats it.
     const update = () => this.update().catch(logToConsole)
@@ -87,12 +80,12 @@ export class Judge {
       room.on(event, update, untilClosed)
     }
 
-    const onJoined = (_: unknown, { from }: { from: RoomPeer<Fields> }) => {
-      this.#joined.add(from.connectionId)
+    const onJoined = (isWatching: boolean, { from }: { from: RoomPeer<Fields> }) => {
+      others.set(from.connectionId, isWatching === true)
       void update()
     }
 
-    room.channel<null>(JOINED_CHANNEL).on('message', onJoined, untilClosed)
+    room.channel<boolean>(JOINED_CHANNEL).on('message', onJoined, untilClosed)
 
     const onRequest = (
       request: MoveRequest,
@@ -118,14 +111,14 @@ export class Judge {
     if (this.#mayAct) {
       this.#prepareTable()
       this.#setAlarm()
-      this.#publish()
+      this.#publisher?.publish(this.#readState().state)
     }
   }
 
   get #mayAct(): boolean {
     const { room, document, stored } = this.#table
     const { isSelf, term } = room.host
-    const mayWrite = document.role !== 'read' && !document.signal.aborted
+    const mayWrite = !isReadOnly(this.#table) && !document.signal.aborted
     if (!isSelf || term !== this.#syncedTerm || !mayWrite) {
       return false
     }
@@ -194,14 +187,15 @@ export class Judge {
     const current = toStoredState(stored.get('state'))
     const isFirstWrite = current === undefined || termOf(current) !== term
     if (isFirstWrite) {
-      const base = current ?? { state: this.#rules.initial(), history: [] }
+      const initial = this.#rules.initial()
+      const base = addNewFields(current ?? { state: initial, history: [] }, initial)
       encode(base.state, 'state') // This throws if it is too large.
       stored.set('state', { ...base, history: extendHistory(base.history, term) })
     }
 
     const before = toSeats(stored.get('seats'))
     const seatedTabs = before.flatMap((seat) => seat?.tabs ?? [])
-    const seats = assignSeats(before, this.#listTabs(seatedTabs), {
+    const seats = assignSeats(before, listTabs(this.#table, seatedTabs), {
       count: this.#rules.seats ?? 0,
       nowMs: room.now(),
       hasSeenPlayers: this.#hasSeenPlayers,
@@ -209,37 +203,6 @@ export class Judge {
 
     if (isFirstWrite || !equalBytes(encodeCbor(seats, 'seats'), encodeCbor(before, 'seats'))) {
       stored.set('seats', seats)
-    }
-  }
-
-  /** Lists the tabs that can play. Those with a seat have told an earlier host that they joined. */
-  #listTabs(seatedTabs: readonly string[]) {
-    const { room, access } = this.#table
-
-    // A read-only peer could not move, so it only watches.
-    const senders = access.members.filter((member) => access.findSender(member) !== undefined)
-    const senderIds = new Set(senders.map(({ connectionId }) => connectionId))
-    const hasJoined = (tab: string) => this.#joined.has(tab) || seatedTabs.includes(tab)
-
-    return room.everyone
-      .filter(({ isSelf, connectionId: tab }) => isSelf || (senderIds.has(tab) && hasJoined(tab)))
-      .map((peer) => ({ player: playerOf(peer), connectionId: peer.connectionId }))
-  }
-
-  #publish(): void {
-    const { room } = this.#table
-    const { publish } = this.#rules
-    if (publish === undefined) {
-      return
-    }
-
-    const { term } = room.host
-    const value = publish.select(this.#readState().state)
-    const bytes = encode(value, 'published value')
-
-    if (this.#published?.term !== term || !equalBytes(this.#published.bytes, bytes)) {
-      hostMap(publish.document, publish.name, room).set(room.name, value)
-      this.#published = { term, bytes }
     }
   }
 
@@ -280,7 +243,8 @@ export class Judge {
       return
     }
 
-    let { state, history } = this.#readState()
+    const current = this.#readState()
+    let { state } = current
     try {
       const seats = readSeats(this.#table, this.#rules)
       runMove(state, () => this.#rules.deadline?.run(state, { seats }))
@@ -290,8 +254,8 @@ export class Judge {
       state = this.#readState().state
     }
 
-    history = extendHistory(history, room.host.term)
-    stored.set('state', { state, history, expiredAtMs: atMs })
+    const history = extendHistory(current.history, room.host.term)
+    stored.set('state', { ...current, state, history, expiredAtMs: atMs })
   }
 
   // ---- moves ------------------------------------------------------------------------------------
@@ -302,7 +266,10 @@ export class Judge {
     signal: AbortSignal,
   ): Promise<MoveReply> {
     // A move can overtake the message that its tab has joined.
-    this.#joined.add(from.connectionId)
+    const { others } = this.#table.attendance
+    if (!others.has(from.connectionId)) {
+      others.set(from.connectionId, false)
+    }
 
     await this.#catchUp(sentAtMs)
     signal.throwIfAborted()
@@ -319,8 +286,9 @@ export class Judge {
 
     const player = playerOf(from)
     const seats = readSeats(this.#table, this.#rules)
-    const seat = seats.findIndex((taken) => taken?.peer?.connectionId === from.connectionId)
-    if (this.#rules.seats !== undefined && seat === -1) {
+    const index = seats.findIndex((taken) => taken?.peer?.connectionId === from.connectionId)
+    const seat = index === -1 ? undefined : index
+    if (this.#rules.seats !== undefined && seat === undefined) {
       return { kind: seats.some((taken) => taken?.player === player) ? 'newer-tab' : 'no-seat' }
     }
 

@@ -15,7 +15,7 @@ import type { GameMove, GameOptions, GameSeat } from './api.ts'
 /** The name of the game's channel, and of its `hostMap`. */
 export const GAME_NAME = 'waypost/game'
 
-/** The channel on which a tab tells each host that it has joined the game. */
+/** The channel on which a tab tells each host that it has joined, and whether it only watches. */
 export const JOINED_CHANNEL = 'waypost/game/joined'
 
 export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields>>, Fields>
@@ -36,13 +36,32 @@ export type MoveReply =
   /** With these, the move has not run. */
   | { readonly kind: 'not-host' | 'no-seat' | 'newer-tab' }
 
+export interface Attendance {
+  /** True if this tab only watches. */
+  isWatching: boolean
+  /** The same for each tab that has told us that it joined, by its connection id. */
+  readonly others: Map<string, boolean>
+}
+
 export interface Table {
   readonly room: Room<Fields>
   /** Has the rights of the room's members. */
-  readonly access: Pick<RoomAccess, 'members' | 'findSender'>
+  readonly access: Pick<RoomAccess, 'members' | 'findSender' | 'requireSend'>
+  readonly attendance: Attendance
   /** Closes with the room, and ends the game. */
   readonly document: Pick<SharedDocument, 'role' | 'signal' | 'sync'>
   readonly stored: HostMap<{ state: StoredState; seats: readonly Seat[] }>
+}
+
+/** Everyone has the role `write` in a document with a password, so we also check the token. */
+export function isReadOnly({ access, document }: Table): boolean {
+  try {
+    access.requireSend()
+  } catch {
+    return true
+  }
+
+  return document.role === 'read'
 }
 
 /** Returns the seats as the application sees them. */
