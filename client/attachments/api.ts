@@ -27,7 +27,10 @@ export interface Attachment {
 
 /** The options that all calls for attachments take. */
 export interface AttachmentCallOptions {
-  /** Limits the whole call. By default, it fails once it has made no progress for 30 seconds. */
+  /**
+   * Limits the whole call. By default, it fails after 30 seconds without progress. A chunk in
+   * transit also gets the time that it needs at 2 KiB/s, so a stall can last about five minutes.
+   */
   readonly timeoutMs?: number
   /** Cancels the call, which then rejects with `aborted`. */
   readonly signal?: AbortSignal

@@ -1,7 +1,6 @@
 // Applies the `timeoutMs` and the `signal` of a call for attachments.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { type FeatureHost, nowMs, within } from '../core/index.ts'
 import type { AttachmentCallOptions } from './api.ts'
 import { getAttachmentEdge, lastProgressAtMs, lastSuccessAtMs } from './requests.ts'
@@ -25,9 +24,7 @@ export function withinLimits<Result>(
     const cause = getAttachmentEdge(host).problem
     const reason = cause === undefined ? '' : `: ${cause.message}`
     const problem =
-      timeoutMs === undefined
-        ? `made no progress for ${DEFAULT_TIMEOUT_MS} ms`
-        : `did not finish in ${timeoutMs} ms`
+      timeoutMs === undefined ? 'has stopped making progress' : `did not finish in ${timeoutMs} ms`
 
     return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
   }
