@@ -26,6 +26,12 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
   const copiedNames: string[] = []
   const refusedNames: string[] = []
 
+  // The background work reports its errors instead of throwing them. We expect one for each
+  // refusal.
+  const failures: unknown[] = []
+  const refusal = expect.objectContaining({ code: expect.stringMatching(/^(damaged|quota)$/) })
+  onTestFinished(() => expect(failures).toEqual(refusedNames.map(() => refusal)))
+
   async function attach(file: Attachment) {
     if (file.type === 'forged') {
       refusedNames.push(file.name)
@@ -55,7 +61,11 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
   function open() {
     const session = new AbortController()
     const { signal } = session
-    const host = { storage: { lock: async () => () => {} }, report: { failure: () => () => {} } }
+    const host = {
+      self: { network: 'test', id: 'ada' },
+      storage: { lock: async () => () => {} },
+      report: { failure: () => (error: unknown) => failures.push(error) },
+    }
     const document = { id: 'history', doc, signal, on: () => {}, detach: async () => {}, attach }
     new FileCopies(
       host as unknown as FeatureHost,
