@@ -92,7 +92,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   monitor: Monitor | undefined
   /** Set when the reports start to include traces. */
   roomTracer: Tracer | undefined
-  /** What calls fail with after closing. It is `closed` only if no failure is to blame. */
+  /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
   closedError: WaypostError | undefined
 
   readonly #featureNames: readonly string[]
@@ -270,9 +270,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #ensureStreams = lazy(async () => {
     // A stream's message may be waiting for this code, and dropping it would corrupt every stream
     // on its link. So we retry the download for as long as the client is open.
-    const code = await loadStreams({ retryWhile: () => !this.isClosed }).catch(() => undefined)
-    if (code === undefined || this.isClosed) {
-      throw new WaypostError('closed', 'this Waypost is closed')
+    const code = await loadStreams({ retryWhile: () => !this.isClosed })
+    if (this.closedError) {
+      throw this.closedError
     }
 
     this.streams ??= new code.ClientStreams(this)
@@ -367,7 +367,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     this.parts.edges.close()
     this.channels.close(this.closedError)
-    this.links.close()
+    this.links.close(error)
 
     await this.#releaseIdentity(error)
 

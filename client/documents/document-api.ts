@@ -9,6 +9,7 @@
 // that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import type { Doc } from 'yjs'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type CallOptions, type Handle, type OpenHandle, within } from '../core/index.ts'
 import type { DocumentEvents, DocumentMembers, Role, SharedDocument } from './api.ts'
 import { type DocumentPresence, PRESENCE_EVENTS } from './presence.ts'
@@ -47,8 +48,15 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
   const run = createCallRunner(source, lifetime)
 
   // Most calls are also aborted when the document is closed. `guard` adds that to their `signal`.
-  const runAbortable: RunCall = (what, options, call) =>
-    lifetime.guard(what, options, (abortableOptions) => run(what, abortableOptions, call))
+  const runAbortable: RunCall = async (what, options, call) => {
+    try {
+      return await lifetime.guard(what, options, (abortable) => run(what, abortable, call))
+    } catch (error) {
+      // If closing the document has ended the call, report why the document has closed.
+      const hasFoundClosed = lifetime.signal.aborted && (error as WaypostError)?.code === 'closed'
+      throw hasFoundClosed ? lifetime.signal.reason : error
+    }
+  }
 
   forwardPresenceEvents(presence, lifetime)
 

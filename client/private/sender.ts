@@ -128,7 +128,8 @@ export class PrivateSender {
 
     try {
       const timeoutError = () => this.timeoutError('send')
-      return await within('send', { timeoutMs, signal, closed, timeoutError }, () => promise)
+      const deadline = { timeoutMs, signal, closed, sendsMessage: true, timeoutError }
+      return await within('send', deadline, () => promise)
     } finally {
       this.#unconfirmed.delete(item)
       this.#runner.dispatch({ kind: 'remove', item })

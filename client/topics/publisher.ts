@@ -27,7 +27,7 @@ import { MessagesInFlight, type OutgoingMessage, type SendProgress } from './mes
 export interface PublisherPorts {
   readonly name: string
   readonly codec: TopicCodec
-  /** Aborted when the topic closes. Pending `send` calls reject with its reason. */
+  /** Aborted when the topic closes, which ends the pending `send` calls. */
   readonly closed: AbortSignal
   /** Resolves to the time on the edge's clock. After a sleep, that may take a reconnect. */
   waitForEdgeTime(): Promise<number>
@@ -124,7 +124,7 @@ export class Publisher {
     const progress: SendProgress = { isAccepted: false, confirmations: 0, confirmationsNeeded }
 
     const timeoutError = () => sendTimeoutError(timeoutMs, progress)
-    const deadline = { timeoutMs, signal, closed, timeoutError }
+    const deadline = { timeoutMs, signal, closed, sendsMessage: true, timeoutError }
 
     // The call settles with the outcome, or earlier on a timeout, an abort or a close. Signing is
     // asynchronous, so `call` is assigned by the time that `onSigned` runs.

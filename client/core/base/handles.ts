@@ -16,7 +16,7 @@
 // Either way, a handle that becomes `closed` aborts its signal, runs its cleanups, gives its
 // pending calls a second to finish, and emits `state`.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.ts'
 import { Listeners } from './listeners.ts'
@@ -93,11 +93,9 @@ export class SharedResource<Events extends HandleEvents> {
     return this.whenReleased
   }
 
-  /** What calls fail with after closing. It is `closed` only if no failure is to blame. */
+  /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
   closedError(failure: WaypostError | undefined): WaypostError {
-    return (
-      failure ?? new WaypostError('closed', `${this.title} is closed`, { hint: 'Open it again.' })
-    )
+    return failure ?? new WaypostError('closed', `${this.title} is closed`)
   }
 }
 
@@ -174,9 +172,8 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     try {
       return await result
     } catch (error) {
-      // If closing the handle has ended the call, report why the handle has closed.
-      const hasFoundClosed = this.signal.aborted && (error as WaypostError)?.code === 'closed'
-      throw hasFoundClosed || call.signal.aborted ? this.signal.reason : error
+      // If closing the handle has aborted the call, report `closed` rather than `aborted`.
+      throw call.signal.reason ?? error
     } finally {
       this.#pending.delete(call)
     }
@@ -227,7 +224,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     const pendingCalls = Promise.allSettled(this.#pending.values())
     this.#pendingCallsEnded = withDeadline(pendingCalls, FINISH_TIMEOUT_MS, () => {
       for (const call of this.#pending.keys()) {
-        call.abort(this.signal.reason)
+        call.abort(interruptedError(this.signal.reason))
       }
     })
   }

@@ -1,7 +1,7 @@
 // Ensures that a feature's call always settles: at its timeout, when the caller aborts it, or when
 // the feature closes.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { nowMs } from './clock.ts'
 import { type DeadlineOptions, setDeadline } from './deadline.ts'
@@ -15,6 +15,11 @@ export interface CallLimits {
   readonly signal?: AbortSignal | undefined
   /** Aborted when the feature closes. The call then rejects with this signal's reason. */
   readonly closed: AbortSignal
+  /**
+   * True if the call sends a message. If a failure closes the feature during the call, it rejects
+   * with `closed` instead, because the message may have arrived.
+   */
+  readonly sendsMessage?: boolean
   /** For long operations: returns the time of the latest progress, as a reading of `nowMs`. */
   readonly progressAtMs?: (() => number) | undefined
   /** Creates the timeout error, for features that can report a more specific cause. */
@@ -27,11 +32,12 @@ export interface CallLimits {
  */
 export async function within<Result>(
   what: string,
-  { timeoutMs, signal, closed, progressAtMs, timeoutError }: CallLimits,
+  { timeoutMs, signal, closed, sendsMessage, progressAtMs, timeoutError }: CallLimits,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
   const abortedError = () =>
     new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
+  const closedError = () => (sendsMessage ? interruptedError(closed.reason) : closed.reason)
 
   closed.throwIfAborted()
   if (signal?.aborted) {
@@ -48,7 +54,7 @@ export async function within<Result>(
 
   const toError = (reason: 'timeout' | 'aborted'): unknown => {
     if (reason === 'aborted') {
-      return closed.aborted ? closed.reason : abortedError()
+      return closed.aborted ? closedError() : abortedError()
     }
 
     const problem = deadline.progressAtMs ? 'made no progress for' : 'did not finish in'

@@ -5,7 +5,7 @@
 // `handling.finish()`.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   type Cancel,
@@ -81,8 +81,7 @@ export class Requests {
   ): Promise<unknown> {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
 
-    const hint =
-      'The peer may be frozen or slow, or may not listen on this channel. `timeoutMs` sets the limit.'
+    const hint = 'The peer may be frozen or slow, or may not listen on this channel.'
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
       if (reason === 'timeout') {
         reject(new WaypostError(reason, `request: no answer within ${timeoutMs} ms`, { hint }))
@@ -229,7 +228,7 @@ export class Requests {
 
   close(error: WaypostError): void {
     for (const { reject } of this.#outgoing.values()) {
-      reject(error)
+      reject(interruptedError(error))
     }
 
     for (const key of this.#incoming.keys()) {

@@ -36,7 +36,8 @@ export class Deliveries {
   readonly #pending = new Map<number, Delivery>()
   readonly #hasPeerLeft: () => boolean
   #lastSendId = 0
-  #isClosing = false
+  /** Set once the link is closing. `cause` is the failure that has closed the client, if any. */
+  #closing: ErrorOptions | undefined
 
   constructor(counts: DeliveryCounts, hasPeerLeft: () => boolean) {
     this.#counts = counts
@@ -80,7 +81,7 @@ export class Deliveries {
     // A peer that closes its page usually leaves some internal messages unacknowledged, such as
     // presence. It no longer needs them, so only the application's messages count as failed then.
     const wasNeeded = delivery?.lane === 'messages' || !this.#hasPeerLeft()
-    if (wasNeeded && !this.#isClosing) {
+    if (wasNeeded && !this.#closing) {
       this.#counts.failed++
     }
 
@@ -97,8 +98,8 @@ export class Deliveries {
   }
 
   /** Marks the client as closing, so that later delivery failures are reported as `closed`. */
-  close(): void {
-    this.#isClosing = true
+  close(cause?: WaypostError): void {
+    this.#closing = { cause }
   }
 
   #toError(outcome: DeliveryFailure): WaypostError {
@@ -117,13 +118,13 @@ export class Deliveries {
       return rejectionError(outcome)
     }
 
-    if (this.#isClosing) {
-      return new WaypostError('closed', 'closed before the peer acknowledged')
+    if (this.#closing) {
+      return new WaypostError('closed', 'the link is closed', this.#closing)
     }
 
     return new WaypostError(
       'peer-unreachable',
-      'the peer left before it acknowledged the message, which may or may not have arrived',
+      'the peer left before it acknowledged the message; it may have arrived',
     )
   }
 }

@@ -429,9 +429,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#runner.dispatch({ kind: 'abandon' })
   }
 
-  close(): void {
+  close(cause?: WaypostError): void {
     this.isClosed = true
-    this.#deliveries.close()
+    this.#deliveries.close(cause)
     this.abandon()
     this.#direct.close()
     this.#secure?.close()

@@ -8,7 +8,7 @@
 // it.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Handover } from '../../../protocol/core/room/delivery/handover.ts'
@@ -307,8 +307,7 @@ export class MessageDelivery {
       }
 
       case 'unreachable': {
-        const problem =
-          'we lost the peers in the room before any of them confirmed the message; it may still arrive'
+        const problem = 'we lost the peers, and nobody confirmed the message; it may still arrive'
         return call?.reject(call.error ?? new WaypostError('peer-unreachable', problem))
       }
     }
@@ -351,7 +350,7 @@ export class MessageDelivery {
     this.#onFlushed?.()
 
     for (const { reject } of this.#callsBySendId.values()) {
-      reject(error)
+      reject(interruptedError(error))
     }
 
     this.#callsBySendId.clear()

@@ -422,7 +422,8 @@ export class RoomView implements ApplicationView {
 
   /** Called by `activeRoom` when the socket has closed for good, so nothing more can be sent. */
   onSocketEnded(error: WaypostError): void {
-    this.delivery.end(error)
+    // If a failure has made us leave, `error` says only that we have left.
+    this.delivery.end(this.shared.error ?? error)
     this.keys.close()
 
     // More messages may have been confirmed since `#onClosed`, and our next join must not repeat

@@ -253,7 +253,13 @@ function createMove(table: Table, { moves }: Rules) {
     const copy = structuredClone(argument)
 
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
-    const limits = { ...options, timeoutMs, closed: document.signal, timeoutError }
+    const limits = {
+      ...options,
+      timeoutMs,
+      closed: document.signal,
+      sendsMessage: true,
+      timeoutError,
+    }
 
     return within('move', limits, async (signal) => {
       const done = await queue.run(() => sendMove(table, name, copy, { signal, timeoutMs }))

@@ -162,6 +162,16 @@ export class WaypostError extends Error {
 }
 
 /**
+ * The error for a message that was on its way when `reason` closed its room, topic or client. It is
+ * always `closed`, because a code such as `not-allowed` promises that nothing was delivered.
+ */
+export function interruptedError(reason: WaypostError): WaypostError {
+  return reason.code === 'closed'
+    ? reason
+    : new WaypostError('closed', reason.message, { cause: reason })
+}
+
+/**
  * Returns true if the value is a `WaypostError` with this code. TypeScript then knows its fields.
  *
  * @example

@@ -33,6 +33,7 @@ export {
 } from '../../../../client/documents/index.ts'
 export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
 export { hasErrorCode, identities } from '../../../../client/index.ts'
+export { openTopic } from '../../../../client/topics/index.ts'
 export { runReplacement } from '../../../../client/users/api.ts'
 export { getUsers } from '../../../../client/users/index.ts'
 export {
