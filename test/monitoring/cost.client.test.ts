@@ -1,8 +1,9 @@
 // Tests the accuracy and cost of the metrics under production conditions, where objects hibernate,
 // isolates are short-lived, and settings are the defaults.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
+import type { Waypost } from '../../client/index.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
@@ -48,6 +49,21 @@ async function costOf40(edge: TestEdge, path: string): Promise<number> {
   return (await edge.meters()).objectRequests
 }
 
+/**
+ * `close()` does not wait for the edge, whose clock must not jump before it has seen the leaves.
+ */
+async function closeAndWaitForEdge(clients: readonly Waypost[]): Promise<void> {
+  using close = vi.spyOn(WebSocket.prototype, 'close')
+  await Promise.all(clients.map((client) => client.close()))
+
+  const countClosedSockets = () => {
+    const sockets = new Set(close.mock.contexts as WebSocket[])
+    return [...sockets].filter(({ readyState }) => readyState === WebSocket.CLOSED).length
+  }
+
+  await expect.poll(countClosedSockets).toBe(clients.length)
+}
+
 describe('anonymous requests', () => {
   it('cause at most 8 Durable Object requests per 40 requests to any route under /network/', async () => {
     await using edge = await startCloudEdge()
@@ -82,7 +98,8 @@ it('the peer count reflects each change within 60 s and survives hibernation, an
   await edge.evict()
   await edge.replaceIsolates()
   expect(await read(edge, 'health')).toMatchObject({ peers: 10, rooms: 1, status: 'healthy' })
-  await Promise.all(clients.map((client) => client.close()))
+
+  await closeAndWaitForEdge(clients)
   await edge.advance(45_000)
   expect(await read(edge, 'health')).toMatchObject({
     peers: 0,
