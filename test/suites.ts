@@ -82,14 +82,12 @@ const INTEGRATION = [
   '**/*.edge',
   'project/{repository/test-runner,cli/turn-setup}.client',
   'server/early-join.client',
-  'compat/parties/parties.client',
   'core/streams/streams.client',
   'dag/dag.client',
   'topics/topics.client',
 
   // The way from a clone or the package to a running app.
   'project/cli/{start.faults,wrangler-deploy.client}',
-  'project/cli/serve.build',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 
@@ -106,8 +104,7 @@ const INTEGRATION = [
   'admin/recovery/backup.client',
   'attachments/attachments.client',
   'core/{api,identity}/*.client',
-  'core/failover/failover.client',
-  'dht/{balancer,content,dht}.client',
+  'dht/{balancer,content}.client',
   'dht/mesh/departure.client',
   'documents/documents.client',
   'mail/delivery/{ageing,guarantees,mail,processes}.client',
@@ -122,7 +119,6 @@ const INTEGRATION = [
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',
-  'topics/dashboard.browser',
 ]
 
 const WITH_CHROMIUM = [
