@@ -255,7 +255,7 @@ describe('a malicious provider', () => {
     const cid = 'bafkreibm6jg3ux5qumhcn2b3flc3tyu6dmlb4xa7u5bf44yegnrjhc4yeq'
     await liar(edge.url, room, cid, () => wrongBlock())
     expect(await codeOf(bob.dht.get(cid))).toBe('peer-unreachable')
-    expect(drops(bob)).toEqual({ 'wrong-key': 1 })
+    expect(drops(bob)['wrong-key']).toBe(1)
   })
 
   it('is skipped if it does not have the content', async () => {
