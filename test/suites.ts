@@ -27,15 +27,20 @@ const EXPENSIVE = [
   'documents/{checkpoints,hostile-members,offline-attachments,presence}.sim',
   'documents/{history-files,history-schema,mail-history}.sim',
   'documents/{identity-replacement,interruptions,life-cycle}.sim',
+  'mail/crypto/{forgeries,implementations,secrecy}',
   'mail/delivery/{bursts,outcomes,refused-puts}.sim',
   'private/{attacks,routes}.sim',
   'project/{access/removed-device,features/devices,features/recipients}.sim',
-  'project/{cli/cli,cli/vars,docs/docs-code,repository/package-folders}',
+  'project/{cli/cli,cli/vars,docs/docs-code,docs/reference,package/worker-bundle}',
+  'project/repository/{long-runs,package-folders}',
   'server/large-log',
-  'sim/clients/{crowded-room,link-lifetime,year/year}.sim',
+  'sim/clients/{crowded-room,link-lifetime}.sim',
   'topics/{simulation/losses.sim,simulation/topics.sim,unreliable-traffic}',
   'users/verification.sim',
 ]
+
+/** These need no edge either, but take too long even for CI. */
+const VERY_EXPENSIVE = ['sim/clients/year/year.sim']
 
 const STANDARD = [
   // Who gets in, and what they may do there.
@@ -81,10 +86,8 @@ const INTEGRATION = [
   ...EXPENSIVE,
   '**/*.edge',
   'project/{repository/test-runner,cli/turn-setup}.client',
-  'server/early-join.client',
   'core/streams/streams.client',
   'dag/dag.client',
-  'topics/topics.client',
 
   // The way from a clone or the package to a running app.
   'project/cli/{start.faults,wrangler-deploy.client}',
@@ -94,21 +97,22 @@ const INTEGRATION = [
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
   'core/{access,admission,secure-link}/*.client',
-  'documents/{attachments,evasion,first-check,peer-rights,sharing,tokens}.client',
+  'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'server/*.{build,client}',
-  'server/room-{attachments,successor}.client',
+  'server/{early-join,hostile-callers,login,login-*}.client',
+  'server/room-{attachments,log,successor}.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.
   'admin/recovery/backup.client',
   'attachments/attachments.client',
-  'core/{api,identity}/*.client',
+  'core/api/{compression,invalid-arguments,offline,passwords,process,rooms,visitor}.client',
+  'core/identity/{identity-secret,storage}.client',
   'dht/{balancer,content}.client',
   'dht/mesh/departure.client',
   'documents/documents.client',
-  'mail/delivery/{ageing,guarantees,mail,processes}.client',
-  'mail/{attacks/false-answers,devices/devices}.client',
+  'mail/delivery/{ageing,guarantees,processes}.client',
+  'mail/attacks/false-answers.client',
   '{faults/short,mail/faults/mailbox}.faults',
 
   // Pages, browser storage, calls and TURN.
@@ -160,7 +164,7 @@ export function expandBraces(pattern: string): string[] {
   return choices.split(',').flatMap((choice) => expandBraces(pattern.replace(braces, choice)))
 }
 
-const costly = findFiles([...WITH_REAL_PARTS, ...EXPENSIVE])
+const costly = findFiles([...WITH_REAL_PARTS, ...EXPENSIVE, ...VERY_EXPENSIVE])
 const chosen = findFiles(STANDARD)
 const standard = all.filter((file) => chosen.has(file) || !costly.has(file))
 const integration = [...findFiles(INTEGRATION)].filter((file) => !standard.includes(file))

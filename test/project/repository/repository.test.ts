@@ -1,11 +1,10 @@
 // Checks that a fresh clone works anywhere: it contains no machine-specific paths, its documented
 // commands exist, and its dependencies are pinned.
 
-import { execFileSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { dist, root } from '../../../scripts/paths.ts'
+import { root } from '../../../scripts/paths.ts'
 import { exists, read, readJson, trackedFiles } from './repository-files.ts'
 
 const manifest = readJson('package.json')
@@ -49,24 +48,6 @@ describe('the repository', () => {
   it('has a license, and names it in package.json', () => {
     expect(read('LICENSE')).toContain('Apache License')
     expect(manifest.license).toBe('Apache-2.0')
-  })
-
-  it('lists its long runs, including all those that the nightly workflow starts', () => {
-    const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
-      cwd: root,
-      encoding: 'utf8',
-      // The script imports most of the simulations, which the test processes have compiled already.
-      env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache') },
-    })
-    const jobs = [...read('.github/workflows/nightly.yml').matchAll(/^ {10}- (.+)$/gm)]
-    expect(jobs.length).toBeGreaterThan(0)
-
-    for (const [, job = ''] of jobs) {
-      const [feature, first = '--', ...others] = job.split(' ')
-      for (const run of [first, ...others]) {
-        expect(listed).toContain(`\n${feature} ${run}`)
-      }
-    }
   })
 
   it('needs only npm to run its CI checks', () => {

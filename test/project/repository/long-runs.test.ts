@@ -1,0 +1,26 @@
+// This has a file of its own, because listing the long runs imports most of the simulations.
+
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { dist, root } from '../../../scripts/paths.ts'
+import { read } from './repository-files.ts'
+
+it('the list of long runs includes all those that the nightly workflow starts', () => {
+  const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
+    cwd: root,
+    encoding: 'utf8',
+    // The test processes have compiled most of those modules already.
+    env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache') },
+  })
+
+  const jobs = [...read('.github/workflows/nightly.yml').matchAll(/^ {10}- (.+)$/gm)]
+  expect(jobs.length).toBeGreaterThan(0)
+
+  for (const [, job = ''] of jobs) {
+    const [feature, first = '--', ...others] = job.split(' ')
+    for (const run of [first, ...others]) {
+      expect(listed).toContain(`\n${feature} ${run}`)
+    }
+  }
+})
