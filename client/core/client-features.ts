@@ -3,6 +3,7 @@
 //
 // A *link* is the connection to one *endpoint* of a peer, such as a browser tab.
 
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import type { Receipt, To, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
@@ -45,9 +46,9 @@ export interface ClientFeatures {
   membersChanged(): void
 
   /**
-   * Called when the client starts closing. `cause` is set unless the application asked for that.
+   * Called when the client starts closing. `error` is set unless the application asked for that.
    */
-  abort(cause?: unknown): void
+  abort(error?: WaypostError): void
   /** Resolves when all features have saved their state. */
   close(): Promise<void>
 }

@@ -169,8 +169,7 @@ export abstract class DocumentStatus {
 
   /** The error that has closed the client, such as a sign-out. A plain `close()` leaves none. */
   get clientError(): WaypostError | undefined {
-    const closedError: WaypostError | undefined = this.#host.signal.reason
-    return closedError?.cause as WaypostError | undefined
+    return this.#host.error
   }
 
   /**

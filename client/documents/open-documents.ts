@@ -267,9 +267,7 @@ export class OpenDocuments {
     await Promise.all([...this.#entries.keys()].map((document) => document.close()))
     await this.erasures.finished()
 
-    // If an error has closed the client, its signal has that error as the cause of its reason.
-    const clientError = this.host.signal.reason.cause
-    this.unsavedEdits.reportAtClientClose(clientError)
+    this.unsavedEdits.reportAtClientClose(this.host.error)
   }
 
   #handleClosed(document: SyncedDocument): void {

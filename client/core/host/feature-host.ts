@@ -5,6 +5,7 @@
 // An *endpoint* is one running client of a peer, such as a tab. It has the peer's `id`, and a
 // `connectionId` of its own. A *link* is the encrypted connection to it.
 
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Waypost } from '../api.ts'
@@ -41,10 +42,12 @@ export interface FeatureHost {
   readonly report: Diagnostics
 
   /**
-   * Aborted when the client closes. Its reason is the `closed` error with which the feature's calls
-   * should reject.
+   * Aborted when the client closes. The feature's calls should reject with its reason, which is
+   * `error` or else a `closed` error.
    */
   readonly signal: AbortSignal
+  /** The failure that has closed the client, such as `signed-out`. `close()` leaves none. */
+  readonly error: WaypostError | undefined
   /**
    * Calls the handler when the client closes. The storage stays open until the handler's promise
    * settles.

@@ -96,6 +96,8 @@ class FeatureRegistry implements ClientFeatures {
   readonly #earlyMessages: EarlyMessages
   readonly #clock: EdgeClock
   readonly #closing = new AbortController()
+  /** The failure that has closed the client, if any. */
+  #error: WaypostError | undefined
 
   // The callbacks that features have registered.
   readonly #linkListeners: ((endpoint: Endpoint) => void)[] = []
@@ -114,8 +116,10 @@ class FeatureRegistry implements ClientFeatures {
       ensureMeter(link, client)
     }
 
-    if (client.isClosed) {
-      this.abort() // The client closed while the features were still loading.
+    // The client may have closed while the features were still loading.
+    const { closedError } = client
+    if (closedError !== undefined) {
+      this.abort(closedError.code === 'closed' ? undefined : closedError)
     }
   }
 
@@ -137,6 +141,7 @@ class FeatureRegistry implements ClientFeatures {
   #createHost(name: string): FeatureHost {
     const client = this.#client
     const { parts, links } = client
+    const getError = () => this.#error
 
     // An ephemeral identity has no storage until something needs one.
     parts.storage ??= memoryStorage()
@@ -159,6 +164,9 @@ class FeatureRegistry implements ClientFeatures {
         },
       },
       signal: this.#closing.signal,
+      get error() {
+        return getError()
+      },
       onClose: (save) => {
         this.#closeHandlers.push(save)
       },
@@ -282,9 +290,10 @@ class FeatureRegistry implements ClientFeatures {
   // ---- closing ----------------------------------------------------------------------------------
 
   /** Tells the features that the client is closing. */
-  abort(cause?: unknown): void {
+  abort(error?: WaypostError): void {
+    this.#error = error
     this.#earlyMessages.close()
-    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed', { cause }))
+    this.#closing.abort(error ?? new WaypostError('closed', 'this Waypost is closed'))
   }
 
   /** Waits for the features to save their work. */

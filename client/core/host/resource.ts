@@ -85,8 +85,7 @@ export function getResources<Events extends HandleEvents>(
 const getResourceMap = oncePer((host: FeatureHost) => {
   const resources = new Map<string, Pick<Resource<HandleEvents>, 'end'>>()
   const endAll = () => {
-    // `cause` is the error that has closed the client. It is undefined if the application did.
-    const ending = [...resources.values()].map((resource) => resource.end(host.signal.reason.cause))
+    const ending = [...resources.values()].map((resource) => resource.end(host.error))
     return Promise.all(ending)
   }
 
