@@ -138,10 +138,13 @@ export class UploadQueue<Note> {
     return this.#host.storage.commit(this.#prepareRemoval(entry))
   }
 
-  /** Removes the entry and its files, and adds one that has only their references and this note. */
-  replaceWithNote(entry: QueueEntry<Note>, note: Note): Promise<void> {
+  /**
+   * Removes the entry and its files, and adds one that has only their references and this note. Its
+   * id starts with `mark`, so that it can be recognized by its storage key alone.
+   */
+  replaceWithNote(entry: QueueEntry<Note>, note: Note, mark: string): Promise<void> {
     const { suite, storage } = this.#host
-    const id = toBase64url(suite.random(ENTRY_ID_BYTES))
+    const id = mark + toBase64url(suite.random(ENTRY_ID_BYTES))
     const changes = this.#prepareRemoval(entry)
     changes.set(this.#folder + id, encodeEntry({ ...entry, id, note }))
 

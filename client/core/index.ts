@@ -61,6 +61,7 @@ export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './hos
 // Storage.
 export {
   BOOKKEEPING_MARK,
+  DETACHED_FILE_MARK,
   documentIdInKey,
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,

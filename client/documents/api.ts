@@ -188,7 +188,7 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    */
   restore(version: DocumentVersion, options?: CallOptions): Promise<void>
   /**
-   * Drops the edits and the attached files on this device that the edge has not stored. A `Y.Doc`
+   * Drops the edits that the edge has not stored, and detaches the files that still wait. A `Y.Doc`
    * cannot forget an edit, so the document's handles close with the error `discarded`, in all tabs,
    * and you open it again. It also works after the member has been removed, until you call
    * `close()`.

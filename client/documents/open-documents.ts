@@ -27,7 +27,6 @@ import { Erasures } from './erasures.ts'
 import { canOpenOffline, waitForAdmission } from './first-admission.ts'
 import { forwardPeerEvents } from './peer-events.ts'
 import { PeerLinks } from './peer-links.ts'
-import { deleteQueuedFiles } from './queued-files.ts'
 import { Replica } from './replica.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 import { createReplicaPorts } from './replica-ports.ts'
@@ -299,7 +298,7 @@ export class OpenDocuments {
       await this.host.storage.commit(
         await listDeletions(this.host.storage, entry.id, [FOLDERS.pending]),
       )
-      await deleteQueuedFiles(this.host, entry.id)
+      await document.files.discard()
 
       const discardChannel = this.#openDiscardChannel(entry.id)
       discardChannel?.postMessage('')

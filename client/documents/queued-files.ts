@@ -6,8 +6,9 @@
 // All tabs work on the same queue, with a lock for each file, and tell each other whenever they
 // have changed it.
 //
-// A queued file that is detached offline is deleted at once, but leaves an entry behind until we
-// have told the edge. The edge may have some or all of the file, and others may be waiting for it.
+// A queued file that is detached offline or discarded is deleted at once, but leaves an entry
+// behind until we have told the edge. The edge may have some or all of the file, and others may be
+// waiting for it, because its reference travels separately, in an edit or a message.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -19,6 +20,7 @@ import type {
   QueueEntry,
 } from '../attachments/index.ts'
 import {
+  DETACHED_FILE_MARK,
   documentIdInKey,
   type FeatureHost,
   getFeatureHost,
@@ -200,6 +202,11 @@ export class QueuedFiles {
     return this.#uploadCount > 0 && this.#stall === undefined
   }
 
+  get #isWriter(): boolean {
+    const { role } = this.#document
+    return role !== undefined && role !== 'read'
+  }
+
   /** Finds out which files are waiting. This needs no further code, so opening can wait for it. */
   #read(): Promise<void> {
     return this.#readings.run(async () => {
@@ -276,18 +283,25 @@ export class QueuedFiles {
       })
 
     // This takes no lock, because an upload holds it while it waits for the end of the outage.
-    const detachLater = async () => {
-      const queue = await this.#openQueue()
-      await queue.replaceWithNote(entry, 'detached')
-      this.#announceChange()
-    }
+    const detachLater = () => this.#markDetached(entry)
 
-    const { synced, role } = this.#document
-    const isOfflineWriter = !synced && role !== undefined && role !== 'read'
+    const isOfflineWriter = !this.#document.synced && this.#isWriter
     const asWriter = isOfflineWriter ? detachLater : detachNow
 
     await remove(waypost, attachment, options, { ...owner, asWriter })
     await this.#read()
+  }
+
+  /** Deletes all queued files, and has the edge told about them later if that is possible. */
+  async discard(): Promise<void> {
+    for (const entry of await listQueuedFiles(this.#host, this.#document.id)) {
+      // The application must have a way out of an error that never ends.
+      const error = this.#refusals.get(entry.id) ?? this.#findStall(entry)?.error
+      const hasFailedToDetach = entry.note === 'detached' && error !== undefined
+      const canTellEdge = this.#isWriter && !hasFailedToDetach
+
+      await (canTellEdge ? this.#markDetached(entry) : this.#remove(entry))
+    }
   }
 
   /** Resolves when the edge has the files that are waiting now, and rejects if it refuses one. */
@@ -319,6 +333,12 @@ export class QueuedFiles {
     this.#announceChange()
     this.#requestUpload()
     return fileOf(entry)
+  }
+
+  async #markDetached(entry: QueuedFile): Promise<void> {
+    const queue = await this.#openQueue()
+    await queue.replaceWithNote(entry, 'detached', DETACHED_FILE_MARK)
+    this.#announceChange()
   }
 
   async #remove(entry: QueuedFile): Promise<void> {
@@ -412,8 +432,12 @@ export class QueuedFiles {
     })
   }
 
+  #findStall(entry: QueuedFile): Stall | undefined {
+    return this.#stall?.entryId === entry.id ? this.#stall : undefined
+  }
+
   #recordInterruption(entry: QueuedFile, cause: unknown): void {
-    const earlier = this.#stall?.entryId === entry.id ? this.#stall : undefined
+    const earlier = this.#findStall(entry)
     const failureCount = (earlier?.failureCount ?? 0) + 1
     const mustReport = failureCount > QUIET_FAILURES_MAX && cause instanceof WaypostError
     const error = earlier?.error ?? (mustReport ? uploadError(entry, cause) : undefined)

@@ -273,6 +273,10 @@ it('detaches a queued file offline, and tells the edge later, even after a crash
   expect([ada.board.saved, await ada.countStoredChunks()]).toEqual(['device', 0])
   expect(await errorCode(ada.tab.run(() => ada.board.attach(photo)))).toBe('not-found')
   expect(await errorCode(bob.download(photo))).toBe('not-uploaded')
+  await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toMatchObject({
+    code: 'unsent-work',
+    message: 'this device has not yet sent edits to 1 document and the removal of 1 file',
+  })
 
   ada.device.crash()
   const reloaded = await open('ada')
@@ -349,6 +353,53 @@ it('keeps the file of a removed member until it is discarded', async () => {
 
   await bob.tab.run(() => bob.board.discardUnsent())
   expect(await bob.countStoredChunks()).toBe(0)
+  await bob.tab.run((waypost) => waypost.signOut())
+})
+
+it('tells the edge about a discarded file whose reference others already have', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+  expect(bob.board.doc.getMap().get('photo')).toEqual(photo)
+
+  await ada.tab.run(() => ada.board.discardUnsent())
+  expect(await ada.countStoredChunks()).toBe(0)
+  await team.advance(MINUTE)
+
+  expect(await errorCode(bob.download(photo))).toBe('not-found')
+  await ada.tab.run((waypost) => waypost.signOut())
+})
+
+it('tells the edge later about files that were detached or discarded offline', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const [detached, discarded] = [await ada.attach(), await ada.attach()]
+  await ada.tab.run(() => ada.board.detach(detached))
+  await ada.tab.run(() => ada.board.discardUnsent())
+
+  const reopened = await openIn(ada.tab)
+  ada.device.goOnline()
+  await team.until(() => reopened.board.saved === 'edge')
+
+  expect(await errorCode(bob.download(detached))).toBe('not-found')
+  expect(await errorCode(bob.download(discarded))).toBe('not-found')
+})
+
+it('discards a detachment that the edge refuses', async () => {
+  const { ada } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  await ada.tab.run(() => ada.board.detach(photo))
+  const error = { code: 'not-allowed', message: 'the token is read-only' }
+  answerForEdge(ada.tab, () => FakeResponse.json({ error }, { status: 403 }))
+  ada.device.goOnline()
+  await team.until(() => ada.board.error)
+
+  await ada.tab.run(() => ada.board.discardUnsent())
+  await ada.tab.run((waypost) => waypost.signOut())
 })
 
 it('erases a queued file with its deleted document', async () => {

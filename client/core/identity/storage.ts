@@ -173,3 +173,6 @@ export function documentIdInKey(key: string): string {
  * base64url character, so an id cannot contain it by accident.
  */
 export const BOOKKEEPING_MARK = '~'
+
+/** A key in `QUEUED_FILES_FOLDER` has this mark if only the file's removal is left to be sent. */
+export const DETACHED_FILE_MARK = '!'

@@ -10,6 +10,7 @@ import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
 import type { SignOutClient, SignOutHooks } from './open-identity.ts'
 import {
   BOOKKEEPING_MARK,
+  DETACHED_FILE_MARK,
   documentIdInKey,
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
@@ -117,9 +118,12 @@ async function describeLeftoverMail(mail: Storage): Promise<string | undefined> 
 async function describeQueuedUploads(attachments: Storage): Promise<string[]> {
   const messages = await attachments.list(QUEUED_UPLOADS_FOLDER)
   const files = await attachments.list(QUEUED_FILES_FOLDER)
+  const detachedCount = files.filter(([key]) => key.includes(DETACHED_FILE_MARK)).length
+  const attachedCount = files.length - detachedCount
 
   return [
     ...(messages.length > 0 ? [`${plural(messages.length, 'message')} with files`] : []),
-    ...(files.length > 0 ? [plural(files.length, 'attached file')] : []),
+    ...(attachedCount > 0 ? [plural(attachedCount, 'attached file')] : []),
+    ...(detachedCount > 0 ? [`the removal of ${plural(detachedCount, 'file')}`] : []),
   ]
 }
