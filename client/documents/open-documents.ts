@@ -27,7 +27,6 @@ import { Erasures } from './erasures.ts'
 import { canOpenOffline, waitForAdmission } from './first-admission.ts'
 import { forwardPeerEvents } from './peer-events.ts'
 import { PeerLinks } from './peer-links.ts'
-import { deleteQueuedFiles } from './queued-files.ts'
 import { Replica } from './replica.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 import { createReplicaPorts } from './replica-ports.ts'
@@ -267,9 +266,7 @@ export class OpenDocuments {
     await Promise.all([...this.#entries.keys()].map((document) => document.close()))
     await this.erasures.finished()
 
-    // If an error has closed the client, its signal has that error as the cause of its reason.
-    const clientError = this.host.signal.reason.cause
-    this.unsavedEdits.reportAtClientClose(clientError)
+    this.unsavedEdits.reportAtClientClose(this.host.error)
   }
 
   #handleClosed(document: SyncedDocument): void {
@@ -301,7 +298,7 @@ export class OpenDocuments {
       await this.host.storage.commit(
         await listDeletions(this.host.storage, entry.id, [FOLDERS.pending]),
       )
-      await deleteQueuedFiles(this.host, entry.id)
+      await document.files.discard()
 
       const discardChannel = this.#openDiscardChannel(entry.id)
       discardChannel?.postMessage('')
