@@ -189,6 +189,11 @@ it("the video-call example shows a caller's camera and name, mutes her, and remo
     await button(page, 'Join the call').click()
   }
 
+  // Joining loads hundreds of modules from Vite, which takes far longer than the call's setup.
+  for (const page of [ada, bob]) {
+    await shows(page, '#people', '2 here')
+  }
+
   const tile = bob.locator('figure', { hasText: 'Ada' })
   await expect
     .poll(() => tile.locator('video').evaluate((video: HTMLVideoElement) => video.currentTime))
