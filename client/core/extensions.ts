@@ -18,6 +18,8 @@ export interface Extensions
     SignOutHooks {
   /** Implements `room.addMedia`, including the checks of its arguments. */
   addMedia?(room: Room<Fields>, ...args: Parameters<Room['addMedia']>): () => void
+  /** Called shortly after the application has added a listener to a room. */
+  onListener?(): void
   /** Called when the application has blocked or unblocked a peer. */
   onBlockChange?(): void
   /** Called when a client, perhaps this one, has connected to an open document at the edge. */

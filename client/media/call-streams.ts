@@ -2,7 +2,8 @@
 // the room events `media` and `mediaBlocked`.
 //
 // A call is between us and one *endpoint*, a running client of another peer. We may share several
-// rooms with it, but each stream belongs to one. An event waits until the endpoint is in that room.
+// rooms with it, but each stream belongs to one. An event waits until the endpoint is in that room,
+// and until the application listens for it, since a call can be set up before `join()` resolves.
 
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -21,7 +22,7 @@ interface StreamDetails {
 interface RemoteStream {
   readonly stream: MediaStream
   readonly ended: PromiseWithResolvers<void>
-  /** True once the `media` event has been emitted. */
+  /** True once the `media` event is on its way, unless it turns out to have no listener. */
   isAnnounced: boolean
 }
 
@@ -98,7 +99,9 @@ export class CallStreams {
     this.emitPendingEvents()
   }
 
-  /** Emits the events that are due. Call it when a room's members change, or a blockage begins. */
+  /**
+   * Emits the events that are due. Call it when members or listeners change, or a blockage begins.
+   */
   emitPendingEvents(): void {
     this.#announceStreams()
     this.#announceBlockage()
@@ -130,9 +133,10 @@ export class CallStreams {
       const info = { ended: remote.ended.promise, metadata: details.metadata }
 
       // Unlike `emitAbout`, this requires the endpoint to have the right to send.
-      room.emitFrom(this.#endpoint, (listeners, from) =>
-        listeners.emit('media', remote.stream, { from, ...info }),
-      )
+      room.emitFrom(this.#endpoint, (listeners, from) => {
+        const results = listeners.emit('media', remote.stream, { from, ...info })
+        remote.isAnnounced = results.length > 0
+      })
     }
   }
 
@@ -153,9 +157,12 @@ export class CallStreams {
       }
 
       announcedIn.add(name)
-      room.emitAbout(this.#endpoint, (listeners, peer) =>
-        listeners.emit('mediaBlocked', peer, blockage),
-      )
+      room.emitAbout(this.#endpoint, (listeners, peer) => {
+        const results = listeners.emit('mediaBlocked', peer, blockage)
+        if (results.length === 0) {
+          announcedIn.delete(name)
+        }
+      })
     }
   }
 

@@ -120,7 +120,7 @@ export class Call {
     return 'handled'
   }
 
-  /** Emits the events that were waiting for the endpoint to appear in a room. */
+  /** Emits the events that were waiting for a listener, or for the endpoint to enter a room. */
   emitPendingEvents(): void {
     this.#streams.emitPendingEvents()
   }

@@ -147,6 +147,13 @@ export class Calls {
     this.#deliverEarlySignals()
   }
 
+  /** Emits the events that were waiting for a listener. */
+  emitPendingEvents(): void {
+    for (const call of this.#calls.values()) {
+      call.emitPendingEvents()
+    }
+  }
+
   /** Gives each call the streams that are meant for its endpoint, and starts the missing calls. */
   #distributeStreams(): void {
     const receivers = this.#findReceivers()

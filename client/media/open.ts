@@ -36,6 +36,7 @@ export function open(waypost: Waypost): void {
       const to = options.to === undefined ? undefined : distinctRecipients(options.to)
       return getCalls().share({ room: getApplicationRoom(room, 'addMedia'), stream, to, metadata })
     },
+    onListener: () => calls?.emitPendingEvents(),
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
 

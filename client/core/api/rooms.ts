@@ -205,6 +205,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
   /**
    * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last
    * track or leaves. `metadata` is what the peer passed to `addMedia`, and has not been validated.
+   * The event waits for the room's first listener.
    *
    * @example
    * room.on('media', async (stream, { ended }) => {

@@ -51,7 +51,10 @@ export interface HandleView {
 export function createRoomHandle(view: HandleView, client: HandleClient): Room<Fields> {
   // This holds the caller's listeners and pending calls. Its signal aborts when the handle closes.
   const scope = new OpenHandle(view.shared)
-  scope.onListener = () => view.gate.onListener()
+  scope.onListener = () => {
+    view.gate.onListener()
+    client.features?.extensions.onListener?.()
+  }
 
   for (const event of CHANGE_EVENTS) {
     scope.listeners.add(event, () => scope.listeners.emit('change'))
