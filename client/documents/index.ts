@@ -51,7 +51,15 @@ export type {
 } from './api.ts'
 export { getAwareness } from './awareness.ts'
 export { fields } from './fields.ts'
-export type { Frozen, Game, GameMove, GameMoveInfo, GameOptions, GameSeat } from './game/api.ts'
+export type {
+  Frozen,
+  Game,
+  GameMove,
+  GameMoveInfo,
+  GameOptions,
+  GamePublishOptions,
+  GameSeat,
+} from './game/api.ts'
 export type {
   HistoryMessage,
   MailHistory,

@@ -42,7 +42,7 @@ async function enter(team: Team, userId: string, visit: Visit = {}) {
 
   const seated = () => game.seats.map((seat) => seat?.player).join()
   const published = () => team.sdk.hostMap(lobby, 'ends').entries()
-  return { tab, room, game, seated, published }
+  return { tab, room, game, publish, seated, published }
 }
 
 function watchConsole() {
@@ -89,6 +89,9 @@ it('tells a read-only tab why it cannot move', async () => {
 
   const error = await eve.tab.run(() => eve.game.move('stop').catch((error) => error))
   expect([error.code, error.message]).toEqual(['not-allowed', "move 'stop': this tab is read-only"])
+
+  const refusal = await eve.tab.run(() => eve.game.setWatching(false).catch((error) => error))
+  expect(refusal.hint).toContain('only to a tab that')
 })
 
 it('adds the new fields of changed rules, but none that a move has deleted', async () => {
@@ -111,6 +114,20 @@ it('removes the published entry when there is nothing to publish', async () => {
 
   await ada.tab.run(() => ada.game.move('stop'))
   expect(ada.published()).toEqual([])
+})
+
+it('publishes at once in a document that it gets later, and no longer in the old one', async () => {
+  const team = await startTeam()
+  const { tab, game, publish, published } = await enter(team, 'ada')
+  await tab.run(async () => game.setPublish(publish))
+  await team.advance(SECOND)
+  expect(published()).toEqual([['game', 1]])
+
+  const document = await tab.run((waypost) => team.sdk.openDocument(waypost, 'results'))
+  await tab.run(async () => game.setPublish({ ...publish, document, select: (s) => s.endsAt ?? 0 }))
+  await tab.run(() => game.move('stop'))
+  expect(team.sdk.hostMap(document, 'ends').entries()).toEqual([['game', 0]])
+  expect(published()).toEqual([['game', 1]])
 })
 
 it('reports a published entry that the edge refuses, and leaves it to the next host', async () => {
@@ -168,4 +185,48 @@ it.each(['ada', 'bob'] as const)('frees the seat at once when %s begins to watch
   await tab.run(() => game.setWatching(true).then(() => room.close()))
   await team.advance(2 * SECOND)
   expect(cy.seated()).toBe('ada,bob'.replace(name, 'cy'))
+})
+
+it.each(['ada', 'bob'] as const)('frees the seat at once when %s leaves the game', async (name) => {
+  const team = await startTeam()
+  const players = { ada: await enter(team, 'ada'), bob: await enter(team, 'bob') }
+  const cy = await enter(team, 'cy')
+
+  // The button may be clicked twice.
+  const { tab, room, game } = players[name]
+  await tab.run(() => Promise.all([game.leave(), game.leave()]))
+  await tab.run(() => game.leave())
+  expect(room.state).toBe('closed')
+
+  await team.advance(2 * SECOND)
+  expect(cy.seated()).toBe('ada,bob'.replace(name, 'cy'))
+})
+
+it.each([
+  ['ada', 0],
+  ['bob', 0],
+  ['ada', 60],
+  ['bob', 60],
+] as const)('lets %s leave after %i seconds offline', async (name, seconds) => {
+  const logged = watchConsole()
+  const team = await startTeam()
+  const players = { ada: await enter(team, 'ada'), bob: await enter(team, 'bob') }
+  const cy = await enter(team, 'cy')
+
+  const { tab, room, game } = players[name]
+  tab.device.goOffline()
+  await team.advance(seconds * SECOND)
+
+  let hasLeft = false
+  tab.start(async () => {
+    await game.leave()
+    hasLeft = true
+  })
+  await team.advance(1.5 * SECOND)
+  expect(room.state).toBe('closed')
+  await team.until(() => hasLeft, 6 * SECOND)
+
+  await team.advance(90 * SECOND)
+  expect(cy.seated()).toBe('ada,bob'.replace(name, 'cy'))
+  expect(logged()).toEqual([])
 })

@@ -2,8 +2,11 @@
 
 import { Activity, type ActivityProps, createElement as h, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
+import { hostMap } from '../../client/documents/index.ts'
 import {
   useChannel,
+  useContent,
+  useDocument,
   useGame,
   useListener,
   usePeers,
@@ -145,6 +148,32 @@ export function mountGame({ edge, room }: AppOptions): void {
 
     const text = `seat ${game?.seat}, total ${game?.state.total}`
     return h('button', { id: 'add', type: 'button', onClick: () => game?.move('add', 2) }, text)
+  }
+
+  createRoot(document.body).render(h(StrictMode, null, h(Counter)))
+}
+
+/** Mounts a game that publishes in a lobby. Each click makes a move, and opens another lobby. */
+export function mountPublishingGame({ edge, room }: AppOptions): void {
+  const waypost = connect(edge)
+  const secret = { password: 'secret' }
+
+  function Counter() {
+    const [total, setTotal] = useState<number>()
+    const [joined] = useRoom(waypost, room, secret)
+    const lobbyName = total === undefined ? undefined : { room: `${room}-lobby-${total}` }
+    const [lobby] = useDocument(waypost, lobbyName, secret)
+    const [game] = useGame(joined, {
+      seats: 1,
+      initial: () => ({ total: 0 }),
+      moves: { add: (state) => ++state.total },
+      publish: { document: lobby, name: 'totals', select: (state) => state.total },
+    })
+
+    const published = useContent(lobby, (doc) => hostMap(doc, 'totals').get(room))
+    const onClick = async () => setTotal(await game?.move('add'))
+    const text = `seat ${game?.seat}, lobby ${total}, published ${published}`
+    return h('button', { id: 'add', type: 'button', onClick }, text)
   }
 
   createRoot(document.body).render(h(StrictMode, null, h(Counter)))

@@ -150,6 +150,19 @@ describe('components in a room', () => {
     await shows(bob, 'add', 'seat 1, total 2')
   })
 
+  it('publish a game in a document that opens later, and in its replacement', async () => {
+    const page = await browser.page()
+    const options = { edge: edge.url, room: newRoom(), name: '' }
+    await page.addScriptTag({ content: script })
+    await page.evaluate((options) => app.mountPublishingGame(options), options)
+    await shows(page, 'add', 'seat 0, lobby undefined, published undefined')
+
+    for (const total of [1, 2]) {
+      await page.click('#add')
+      await shows(page, 'add', `seat 0, lobby ${total}, published ${total}`)
+    }
+  })
+
   it('keep trying to join while the edge is down, and succeed once it is back', async () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())

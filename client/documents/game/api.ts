@@ -33,7 +33,10 @@ export interface GameOptions<State, Moves, Presence extends object = DeclaredPre
    */
   readonly deadline?: {
     at(state: NoInfer<State>): number | undefined
-    run(state: NoInfer<State>, info: Pick<GameMoveInfo<Presence>, 'seats'>): NotAState
+    run(
+      state: NoInfer<State>,
+      info: Pick<GameMoveInfo<Presence>, 'seats'>,
+    ): ChangeStateInBracesAndReturnNothing
   }
   /**
    * Keeps a part of the state in another document, for example for a leaderboard. Each host writes
@@ -41,18 +44,24 @@ export interface GameOptions<State, Moves, Presence extends object = DeclaredPre
    * deletes the entry for undefined. A room has only this entry, so keep past results in the state.
    * A host that cannot write to the document logs an error, and the next host catches up.
    */
-  readonly publish?: {
-    readonly document: Pick<SharedDocument, 'doc' | 'role' | 'saved' | 'error' | 'signal'> & {
-      on(event: 'status', listener: () => void, options: { signal: AbortSignal }): unknown
-    }
-    readonly name: string
-    select(state: NoInfer<State>): unknown
-  }
+  readonly publish?: GamePublishOptions<NoInfer<State>>
 }
 
-/** What a game's `deadline.run` may return. `void` alone would also accept a new state. */
+/** What a game publishes, and where. See the option `publish` of `joinGame()`. */
+export interface GamePublishOptions<State> {
+  readonly document: Pick<SharedDocument, 'doc' | 'role' | 'saved' | 'error' | 'signal'> & {
+    on(event: 'status', listener: () => void, options: { signal: AbortSignal }): unknown
+  }
+  readonly name: string
+  select(state: State): unknown
+}
+
+/**
+ * What a game's `deadline.run` may return. `void` alone would also accept a new state. The name is
+ * advice, because the compiler's error shows it: write `(state) => { state.list = [] }`.
+ */
 // biome-ignore lint/suspicious/noConfusingVoidType: a function without `return` must be accepted
-type NotAState = void | boolean | number | string | null
+type ChangeStateInBracesAndReturnNothing = void | boolean | number | string | null
 
 /** A seat that is taken. */
 export interface GameSeat<Presence extends object = DeclaredPresence> {
@@ -97,7 +106,7 @@ export type Frozen<Value> = Value extends Date | ArrayBufferView
         ? { readonly [Key in keyof Value]: Frozen<Value[Key]> }
         : Value
 
-/** A game, as returned by `joinGame()`. It ends when you close the room. */
+/** A game, as returned by `joinGame()`. It ends when you leave it, or close the room. */
 export interface Game<
   State = unknown,
   Moves extends Record<string, (...args: never[]) => unknown> = Record<string, GameMove<State>>,
@@ -131,8 +140,8 @@ export interface Game<
       : [argument: Parameters<Moves[Name]>[1], options?: CallOptions]
   ): Promise<ReturnType<Moves[Name]>>
   /**
-   * With true, this tab gives up its seat at once, and only watches. With false, it takes a seat as
-   * soon as one is free. Resolves once `seat` shows the outcome.
+   * With true, this tab gives up its seat, and stays to watch. With false, it takes a seat as soon
+   * as one is free. Resolves once `seat` shows the outcome, which needs the host.
    *
    * @throws {WaypostError} `not-allowed` if a read-only tab asks to play.
    * @example
@@ -140,6 +149,26 @@ export interface Game<
    * await game.setWatching(true)
    */
   setWatching(isWatching: boolean, options?: CallOptions): Promise<void>
+  /**
+   * Gives up this tab's seat and closes the room, whereas `room.close()` alone holds the seat. It
+   * waits for the host for at most a second, so it also works offline. A host that it could not
+   * reach frees the seat after the usual 20 seconds. Calling this again is harmless.
+   *
+   * @example
+   * const game = await joinGame(room, { seats: 2, initial: () => ({}), moves: {} })
+   * await game.leave()
+   */
+  leave(): Promise<void>
+  /**
+   * Replaces the option `publish`, for a document that you have opened or reopened after joining.
+   * An entry in the previous document stays there. `useGame()` calls this for you.
+   *
+   * @example
+   * const game = await joinGame(room, { initial: () => ({ total: 0 }), moves: {} })
+   * const lobby = await openDocument(waypost, { room: 'lobby' })
+   * game.setPublish({ document: lobby, name: 'totals', select: (state) => state.total })
+   */
+  setPublish(publish: GamePublishOptions<State>): void
   /**
    * `change` means that `state` or `seats` has changed, which includes a player's presence.
    * `rollback` means that a new host has undone moves that this tab had shown. It passes the state

@@ -23,7 +23,18 @@ import { hostMap } from '../host-map.ts'
 import { getAttendance, informHost, keepHostInformed } from './attendance.ts'
 import { Judge } from './judge.ts'
 import { sendMove, waitUntilShown } from './send-move.ts'
-import { GAME_NAME, isReadOnly, type Rules, readSeats, type Table, waitForState } from './table.ts'
+import {
+  GAME_NAME,
+  isReadOnly,
+  type PublishTarget,
+  type Rules,
+  readSeats,
+  type Table,
+  waitForState,
+} from './table.ts'
+
+/** How long `leave()` waits for the host to free the seat. After that, it leaves anyway. */
+const LEAVE_WAIT_MS = 1_000
 
 type OpenDocument = (options: CallOptions) => Promise<SharedDocument>
 
@@ -92,12 +103,20 @@ function checkRules(rules: Rules): void {
     throw new TypeError('joinGame: `deadline` needs the functions `at` and `run`')
   }
 
-  if (publish && !(publish.document?.doc && publish.name && typeof publish.select === 'function')) {
-    throw new TypeError('joinGame: `publish` needs a `document`, a `name` and a function `select`')
+  if (publish) {
+    checkPublish('joinGame', publish)
   }
 
   if (!Number.isInteger(seats) || seats < 1) {
     throw new RangeError('joinGame: seats must be a positive integer')
+  }
+}
+
+function checkPublish(call: string, publish: PublishTarget): void {
+  if (!(publish?.document?.doc && publish.name && typeof publish.select === 'function')) {
+    throw new TypeError(
+      `${call}: \`publish\` needs a \`document\`, a \`name\` and a function \`select\``,
+    )
   }
 }
 
@@ -165,6 +184,7 @@ function createGame(table: Table, rules: Rules, judge: Judge) {
 
   const on: typeof listeners.add = (event, listener, options) =>
     listeners.add(event, listener, options)
+  const setWatching = createSetWatching(table, rules, judge, (check) => on('change', check))
 
   return {
     get state() {
@@ -178,9 +198,29 @@ function createGame(table: Table, rules: Rules, judge: Judge) {
       return index === -1 ? undefined : index
     },
     move: createMove(table, rules),
-    setWatching: createSetWatching(table, rules, judge, (check) => on('change', check)),
+    setWatching,
+    leave: () => leave(table, setWatching),
+    setPublish(publish: PublishTarget) {
+      checkPublish('setPublish', publish)
+      document.signal.throwIfAborted()
+      judge.setPublish(publish)
+    },
     on,
   }
+}
+
+async function leave({ room, document }: Table, setWatching: ReturnType<typeof createSetWatching>) {
+  try {
+    await setWatching(true, { timeoutMs: LEAVE_WAIT_MS })
+  } catch (error) {
+    // We leave in any case. A host that has not heard from us frees the seat when its hold ends.
+    const isExpected = (error as WaypostError).code === 'timeout' || document.signal.aborted
+    if (!isExpected) {
+      logToConsole(error)
+    }
+  }
+
+  await room.close()
 }
 
 function createSetWatching(
@@ -205,7 +245,9 @@ function createSetWatching(
     }
 
     if (!isWatching && isReadOnly(table)) {
-      throw new WaypostError('not-allowed', 'setWatching: this tab is read-only')
+      throw new WaypostError('not-allowed', 'setWatching: this tab is read-only', {
+        hint: 'Offer a seat only to a tab that may play. A read-only tab can only watch.',
+      })
     }
 
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options

@@ -40,6 +40,7 @@ import {
   type MoveReply,
   type MoveRequest,
   onReplaced,
+  type PublishTarget,
   type Rules,
   readSeats,
   type Table,
@@ -57,7 +58,7 @@ export class Judge {
   /** The sync with which our latest term began. One that has failed is forgotten, and repeated. */
   #takeover: { readonly term: number; readonly sync: Promise<void> } | undefined
   #syncedTerm: number | undefined
-  readonly #publisher: Publisher | undefined
+  #publisher: Publisher | undefined
   #hasSeenPlayers = false
   #alarm: Alarm | undefined
 
@@ -113,6 +114,12 @@ export class Judge {
       this.#setAlarm()
       this.#publisher?.publish(this.#readState().state)
     }
+  }
+
+  setPublish(target: PublishTarget): void {
+    this.#publisher?.stop()
+    this.#publisher = new Publisher(this.#table, target)
+    this.update().catch(logToConsole)
   }
 
   get #mayAct(): boolean {

@@ -5,17 +5,16 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { logToConsole } from '../../core/index.ts'
 import { hostMap } from '../host-map.ts'
 import { encode } from './run-move.ts'
-import type { Rules, Table } from './table.ts'
-
-type Target = NonNullable<Rules['publish']>
+import type { PublishTarget, Table } from './table.ts'
 
 export class Publisher {
   readonly #room: Table['room']
-  readonly #target: Target
+  readonly #target: PublishTarget
+  readonly #stopped = new AbortController()
   #published: { readonly term: number; readonly bytes: Uint8Array } | undefined
   #reportedCode: string | undefined
 
-  constructor(table: Table, target: Target) {
+  constructor(table: Table, target: PublishTarget) {
     this.#room = table.room
     this.#target = target
 
@@ -27,7 +26,12 @@ export class Publisher {
       }
     }
 
-    target.document.on('status', onStatus, { signal: table.document.signal })
+    const signal = AbortSignal.any([table.document.signal, this.#stopped.signal])
+    target.document.on('status', onStatus, { signal })
+  }
+
+  stop(): void {
+    this.#stopped.abort()
   }
 
   /** Only the host may call this. */

@@ -20,6 +20,8 @@ export const JOINED_CHANNEL = 'waypost/game/joined'
 
 export type Rules = GameOptions<unknown, Record<string, GameMove<unknown, Fields>>, Fields>
 
+export type PublishTarget = NonNullable<Rules['publish']>
+
 export type MoveRequest = readonly [name: string, argument: unknown, sentAtMs: number]
 
 export interface DoneReply {
