@@ -53,6 +53,7 @@ export interface GamePublishOptions<State> {
     on(event: 'status', listener: () => void, options: { signal: AbortSignal }): unknown
   }
   readonly name: string
+  /** Returns the value to publish, or undefined to delete the entry. */
   select(state: State): unknown
 }
 
