@@ -85,6 +85,11 @@ export class LogConnector {
     })
   }
 
+  /** Replaces the connection at once. The new one presents the latest token. */
+  reconnect(): void {
+    this.#interrupt({ waitMs: 0 })
+  }
+
   close(): void {
     this.#isClosed = true
     this.#disconnect()

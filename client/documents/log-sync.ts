@@ -127,6 +127,16 @@ export class LogSync {
     this.#connections.connect()
   }
 
+  /**
+   * Call this when the user has gained access. Our socket keeps its old rights until its lease is
+   * renewed, which may happen much later. A new socket has the new rights from the start.
+   */
+  reconnectIfReadOnly(): void {
+    if (this.isSynced && this.#state.writeProblem === 'read-only') {
+      this.#connections.reconnect()
+    }
+  }
+
   close(): void {
     this.#connections.close()
     this.#rosterWriter.rejectTasks(new WaypostError('closed', 'this document is closed'))

@@ -63,6 +63,7 @@ export class OpenDocuments {
     this.erasures = new Erasures(host, this.notes)
     this.#linkedPeers = forwardPeerEvents(host, () => this.#entries.values())
     host.onClose(() => this.#closeAll())
+    host.waypost.on('access', () => this.#retryRefusedWork())
 
     // Flush when the page is hidden, because it may never run again.
     const page = globalThis.document
@@ -168,6 +169,14 @@ export class OpenDocuments {
     }
 
     entry.links?.joinRoomIfShared()
+  }
+
+  /** The user has gained access, so edits and files that were refused need not wait any longer. */
+  #retryRefusedWork(): void {
+    for (const [document, { replica }] of this.#entries) {
+      replica.logSync.reconnectIfReadOnly()
+      document.files.retryRefused()
+    }
   }
 
   /** Records on this device what the replica learns from the edge, and reports its status. */

@@ -167,6 +167,12 @@ export class QueuedFiles {
     return this.#read()
   }
 
+  retryRefused(): void {
+    if (this.#refusals.size > 0) {
+      this.#requestUpload()
+    }
+  }
+
   // ---- other tabs -------------------------------------------------------------------------------
 
   /** The listeners of all tabs hear this, including our own. */
