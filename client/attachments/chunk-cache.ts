@@ -36,8 +36,7 @@ export function readCachedChunk(
 export function cacheChunk(storage: Storage, hash: Uint8Array, sealed: Uint8Array): Promise<void> {
   return withLock(storage, INDEX_KEY, async () => {
     const key = chunkKey(hash)
-    const stored = await storage.get(INDEX_KEY)
-    const oldIndex: CachedChunk[] = stored ? JSON.parse(new TextDecoder().decode(stored)) : []
+    const oldIndex = await readIndex(storage)
 
     const changes = new Map<string, Uint8Array | undefined>([[key, sealed]])
     const index = [{ key, bytes: sealed.length }]
@@ -55,4 +54,29 @@ export function cacheChunk(storage: Storage, hash: Uint8Array, sealed: Uint8Arra
     changes.set(INDEX_KEY, utf8(JSON.stringify(index)))
     await storage.commit(changes)
   })
+}
+
+/** Deletes those of the chunks that are in the cache. */
+export function evictChunks(storage: Storage, hashes: readonly Uint8Array[]): Promise<void> {
+  return withLock(storage, INDEX_KEY, async () => {
+    const keys = new Set(hashes.map(chunkKey))
+    const oldIndex = await readIndex(storage)
+    const index = oldIndex.filter(({ key }) => !keys.has(key))
+    if (index.length === oldIndex.length) {
+      return
+    }
+
+    const changes = new Map<string, Uint8Array | undefined>()
+    for (const key of keys) {
+      changes.set(key, undefined)
+    }
+
+    changes.set(INDEX_KEY, utf8(JSON.stringify(index)))
+    await storage.commit(changes)
+  })
+}
+
+async function readIndex(storage: Storage): Promise<CachedChunk[]> {
+  const stored = await storage.get(INDEX_KEY)
+  return stored ? JSON.parse(new TextDecoder().decode(stored)) : []
 }

@@ -11,7 +11,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
 import { request } from './requests.ts'
-import { readQueuedChunk } from './upload-queue.ts'
+import { isDetachedHere, readQueuedChunk } from './upload-queue.ts'
 
 export interface ChunkReaderOptions {
   readonly onProgress: ((fraction: number) => void) | undefined
@@ -80,7 +80,13 @@ export class ChunkReader {
     return { bytes: opened.bytes, sealed }
   }
 
-  #download(signal: AbortSignal): Promise<Uint8Array> {
+  async #download(signal: AbortSignal): Promise<Uint8Array> {
+    if (this.#nextIndex === 0 && (await this.#isDetachedHere())) {
+      throw new WaypostError('not-found', 'the attachment was detached before its upload', {
+        hint: 'Attach the file itself again.',
+      })
+    }
+
     const address = this.#reference
     const chunk = { index: this.#nextIndex, length: sealedLength(address.size, this.#nextIndex) }
     return request(this.#host, { method: 'GET', address, chunk, signal })
@@ -93,6 +99,11 @@ export class ChunkReader {
   #readFromUploadQueue() {
     const reading = readQueuedChunk(this.#host.storage, this.#reference.id, this.#nextIndex)
     return reading.catch(this.#host.report.failure('reading a queued attachment'))
+  }
+
+  #isDetachedHere() {
+    const checking = isDetachedHere(this.#host.storage, this.#reference)
+    return checking.catch(this.#host.report.failure('reading a queued attachment'))
   }
 
   #readFromCache() {

@@ -7,18 +7,22 @@
 
 import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
+import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import {
+  DETACHED_FILE_MARK,
   type FeatureHost,
   getFeatureHost,
   oncePer,
+  QUEUED_FILES_FOLDER,
   type Storage,
   type Waypost,
 } from '../core/index.ts'
 import type { Attachment } from './api.ts'
 import { withinLimits } from './call-limits.ts'
+import { evictChunks } from './chunk-cache.ts'
 import { type OwningDocument, sendChange } from './owning-document.ts'
 import { chunkUpload } from './requests.ts'
 import type { FileSealer } from './sealing.ts'
@@ -50,6 +54,24 @@ export function readQueuedChunk(
   index: number,
 ): Promise<Uint8Array | undefined> {
   return storage.get(chunkKey(attachmentId, index))
+}
+
+/** True if this device has detached the queued file, and has yet to tell the edge. */
+export async function isDetachedHere(
+  storage: Storage,
+  { id, document }: AttachmentAddress,
+): Promise<boolean> {
+  if (document === undefined) {
+    return false
+  }
+
+  const stored = await storage.list(`${QUEUED_FILES_FOLDER}${document}/`)
+  const detached = stored
+    .map(([, bytes]) => decodeEntry(bytes))
+    .filter((entry) => entry.id.startsWith(DETACHED_FILE_MARK))
+    .flatMap((entry) => entry.attachments)
+
+  return detached.some((attachment) => attachment.id === id)
 }
 
 export class UploadQueue<Note> {
@@ -132,6 +154,26 @@ export class UploadQueue<Note> {
         await uploadFile()
       }
     }
+  }
+
+  /**
+   * Deletes the copies that downloads have made of the entry's files. Call this before removing the
+   * entry, because the cache knows a chunk only by the hash of its content.
+   */
+  async evictFromCache({ attachments }: QueueEntry<Note>): Promise<void> {
+    const { suite, storage } = this.#host
+    const hashes: Uint8Array[] = []
+
+    for (const { id, size } of attachments) {
+      for (let index = 0; index < chunkCount(size); index++) {
+        const sealed = await readQueuedChunk(storage, id, index)
+        if (sealed !== undefined) {
+          hashes.push(await suite.hash.sha256(sealed))
+        }
+      }
+    }
+
+    await evictChunks(storage, hashes)
   }
 
   remove(entry: QueueEntry<Note>): Promise<void> {

@@ -285,7 +285,7 @@ export class QueuedFiles {
     const detachNow: typeof owner.asWriter = (signal, send) =>
       this.#withLock(entry, signal, async () => {
         await owner.asWriter(signal, send)
-        await this.#remove(entry)
+        await this.#removeForGood(entry)
       })
 
     // This takes no lock, because an upload holds it while it waits for the end of the outage.
@@ -306,7 +306,7 @@ export class QueuedFiles {
       const hasFailedToDetach = entry.note === 'detached' && error !== undefined
       const canTellEdge = this.#isWriter && !hasFailedToDetach
 
-      await (canTellEdge ? this.#markDetached(entry) : this.#remove(entry))
+      await (canTellEdge ? this.#markDetached(entry) : this.#removeForGood(entry))
     }
   }
 
@@ -343,8 +343,15 @@ export class QueuedFiles {
 
   async #markDetached(entry: QueuedFile): Promise<void> {
     const queue = await this.#openQueue()
+    await queue.evictFromCache(entry)
     await queue.replaceWithNote(entry, 'detached', DETACHED_FILE_MARK)
     this.#announceChange()
+  }
+
+  async #removeForGood(entry: QueuedFile): Promise<void> {
+    const queue = await this.#openQueue()
+    await queue.evictFromCache(entry)
+    await this.#remove(entry)
   }
 
   async #remove(entry: QueuedFile): Promise<void> {

@@ -285,6 +285,58 @@ it('detaches a queued file offline, and tells the edge later, even after a crash
   expect(await errorCode(bob.download(photo))).toBe('not-found')
 })
 
+it.each(['detach offline', 'detach online', 'discard'])(
+  'keeps no copy of a queued file that it has shown (%s)',
+  async (action) => {
+    const ada = await open('ada')
+    const show = (attachment: Attachment) =>
+      ada.tab.run((waypost) => team.sdk.attachments.download(waypost, attachment, { cache: true }))
+    const countCachedChunks = () =>
+      ada.tab.run(async (waypost) => {
+        const { storage } = team.sdk.getFeatureHost(waypost, 'attachments')
+        return (await storage.list('cache/')).length
+      })
+
+    const uploaded = await ada.attach()
+    await show(uploaded)
+    ada.tab.page.intercept = async (request, forward) => {
+      const isUpload = request.method === 'PUT' && request.url.includes('/attachments/')
+      return isUpload ? new FakeResponse('', { status: 503 }) : forward()
+    }
+
+    const photo = await ada.attach(createFile(2 * CHUNK_BYTES))
+    await show(photo)
+    expect(await countCachedChunks()).toBe(3)
+
+    if (action !== 'detach online') {
+      ada.device.goOffline()
+      await team.until(() => ada.board.state === 'reconnecting')
+    }
+
+    await ada.tab.run(() =>
+      action === 'discard' ? ada.board.discardUnsent() : ada.board.detach(photo),
+    )
+
+    expect(await errorCode(show(photo))).toBe('not-found')
+    expect(await errorCode(show(uploaded))).toBe('none')
+    expect(await countCachedChunks()).toBe(1)
+  },
+)
+
+it('does not promise that a file which was never uploaded can be brought back', async () => {
+  const { ada, bob } = await openShared()
+  ada.device.goOffline()
+  const photo = await ada.attach()
+  await ada.tab.run(() => ada.board.detach(photo))
+  ada.device.goOnline()
+  await team.until(() => ada.board.saved === 'edge')
+
+  await expect(bob.download(photo)).rejects.toMatchObject({
+    code: 'not-found',
+    hint: expect.stringContaining('If it had been uploaded'),
+  })
+})
+
 it("stops another tab's upload of a file that is detached offline", async () => {
   const { ada, bob } = await openShared()
   const other = await open('ada')

@@ -124,7 +124,8 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
 async function downloadChunk(c: EdgeContext): Promise<Response> {
   switch (await getRequestedLog(c).attachmentStatus(attachmentId(c))) {
     case 'known': {
-      const advice = 'a writer can bring a detached one back for a week, with `attach()`'
+      const advice =
+        'if it had been uploaded, a writer can undo `detach()` for a week, with `attach()`'
       const message = `the attachment was detached or deleted; ${advice}`
       return readChunk(c, requestedAttachment(c), { code: 'not-found', message })
     }
