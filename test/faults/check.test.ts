@@ -59,6 +59,11 @@ const TO_USER = [
 ]
 const receipts = (...states: string[]) =>
   states.map((state): Step => [3, { type: 'receipt', client: 'ada', id: 'id', state }])
+/** Ada's tab `tab` starts on this device at this time, and gets these receipts at second 5. */
+const tabReceipts = (at: number, device: string, ...states: string[]): Step[] => [
+  [at, { type: 'started', client: 'tab', identity: 'ada', device }],
+  ...states.map((state): Step => [5, { type: 'receipt', client: 'tab', id: 'id', state }]),
+]
 const TOPIC = [...succeeds(0, 'bob:1', 'open-topic'), ...succeeds(1, 'ada:1', 'topic')]
 
 function brokenRules(steps: readonly Step[]): string[] {
@@ -96,6 +101,26 @@ it.each<[string, string, Step[]]>([
   ['receipt-order', 'a second outcome', receipts('delivered', 'expired')],
   ['receipt-order', 'a repeated receipt', receipts('delivered', 'delivered')],
   ['receipt-order', '`handled` without `delivered`', receipts('handled')],
+  [
+    'receipt-order',
+    'a running tab that misses `delivered`',
+    [...receipts('delivered'), ...tabReceipts(2, 'ada', 'handled')],
+  ],
+  [
+    'receipt-order',
+    '`handled` in a new tab, when only another device has had `delivered`',
+    [...receipts('delivered'), ...tabReceipts(4, 'phone', 'handled')],
+  ],
+  [
+    'receipt-order',
+    '`handled` in a new tab, when the message has expired',
+    [...receipts('expired'), ...tabReceipts(4, 'ada', 'handled')],
+  ],
+  [
+    'receipt-order',
+    '`handled` before `delivered` in a new tab',
+    [...receipts('delivered'), ...tabReceipts(4, 'ada', 'handled', 'delivered')],
+  ],
   [
     'lost-mail',
     'mail that misses a device',
@@ -237,6 +262,10 @@ it.each<[string, Step[]]>([
       ended(2, 'bob', 'killed'),
       receives(9, 'bob2', 'ada:1', 'file'),
     ],
+  ],
+  [
+    '`handled` alone in a tab that started after its device had `delivered`',
+    [...receipts('delivered'), ...tabReceipts(4, 'ada', 'handled')],
   ],
   ['a leave after the grace period', [...outage(1, 40, 'bob'), sees(31, 'ada', 'leave', 'bob')]],
 ])('the checker accepts %s', (_what, steps) => {

@@ -116,10 +116,27 @@ function* lostReceipt(timeline: Timeline) {
 function* receiptOrder(timeline: Timeline) {
   for (const [message, receipts] of receiptsByMessage(timeline)) {
     const states = receipts.map(({ state }) => state).join()
-    if (!/^(delivered(,handled)?|failed|expired)$/.test(states)) {
+    const isInOrder = /^(delivered(,handled)?|failed|expired)$/.test(states)
+    const isContinued = states === 'handled' && wasDeliveredBeforeStart(timeline, receipts[0]!)
+
+    if (!isInOrder && !isContinued) {
       yield `${message} got the receipts ${states}`
     }
   }
+}
+
+/**
+ * True if another tab of the device got the message's `delivered` receipt before this one started.
+ * A receipt is stored only until a listener has had it, so this tab does not get it again.
+ */
+function wasDeliveredBeforeStart(timeline: Timeline, { client, id }: Recorded<'receipt'>): boolean {
+  const start = timeline.clients.get(client)!
+
+  return timeline.all('receipt').some((earlier) => {
+    const isDelivery = earlier.id === id && earlier.state === 'delivered'
+    const isOnDevice = timeline.clients.get(earlier.client)?.device === start.device
+    return isDelivery && isOnDevice && earlier.atMs < start.atMs
+  })
 }
 
 function* corruptMessage(timeline: Timeline) {
