@@ -46,7 +46,7 @@ export interface Topic<Message = unknown> extends Handle {
    * keeps waiting for the relay.
    *
    * @throws {WaypostError} `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`. After
-   * 30 s it rejects with `timeout`, which means that the outcome is unknown.
+   * 30 s it rejects with `timeout`, which means that the outcome is unknown, as does `read-only`.
    * @example
    * await news.send('The doors open at eight.')
    */

@@ -126,7 +126,10 @@ export class MessagesInFlight {
 
   #onRefused(refusal: PublishRefusal): void {
     const outgoing = this.takeRefused(refusal.id)
-    outgoing?.outcome.reject(refusalError(refusal, this.#topic))
+
+    // A message that was signed again may have arrived under its first id.
+    const mayHaveArrived = refusal.mayHaveArrived || outgoing?.progress.originalId !== undefined
+    outgoing?.outcome.reject(refusalError({ ...refusal, mayHaveArrived }, this.#topic))
   }
 
   #succeed(id: string): void {
@@ -144,14 +147,18 @@ export class MessagesInFlight {
   }
 }
 
-function refusalError({ reason, retryAfterMs }: PublishRefusal, topic: string): WaypostError {
+function refusalError(refusal: PublishRefusal, topic: string): WaypostError {
+  const { reason, retryAfterMs, mayHaveArrived } = refusal
   if (reason === 'rate-limited') {
     return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
       retryAfterMs,
     })
   }
 
-  return new WaypostError(reason, `send: this user has read-only access to the topic '${topic}'`, {
+  // `not-allowed` promises that nothing was delivered, but the user may only just have lost the
+  // right.
+  const code = mayHaveArrived ? 'read-only' : reason
+  return new WaypostError(code, `send: this user has read-only access to the topic '${topic}'`, {
     hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
   })
 }

@@ -425,6 +425,19 @@ it.each([
   expect(of('reconnect')).toHaveLength(reconnects)
 })
 
+it.each([false, true])('says whether a refused message may have arrived before: %s', (isResent) => {
+  const { certificate, clock, dispatch, receive, reconnect, next, of } = subscriber()
+  const { message } = next()
+  dispatch({ kind: 'publish', certificate, message })
+
+  if (isResent) {
+    reconnect(clock.nowMs)
+  }
+
+  receive(RELAY, { kind: 'refused', id: message.id, reason: 'not-allowed', retryAfterMs: 0 })
+  expect(of('refused')).toMatchObject([{ mayHaveArrived: isResent }])
+})
+
 it.each(['original', 'redated'] as const)(
   'delivers a message that was dated again only once, if the %s copy arrives first',
   (first) => {

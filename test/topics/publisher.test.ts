@@ -71,6 +71,31 @@ it('dates a stale message again, and resolves its send when the relay accepts it
   })
 })
 
+it.each([
+  ['not-allowed', 'has gone nowhere else', { mayHaveArrived: false, isSignedAgain: false }],
+  ['read-only', 'may have arrived', { mayHaveArrived: true, isSignedAgain: false }],
+  ['read-only', 'had an earlier id', { mayHaveArrived: false, isSignedAgain: true }],
+])('rejects with `%s` if a forbidden message %s', async (code, _what, history) => {
+  const { mayHaveArrived, isSignedAgain } = history
+  const { publisher, nextPublished } = await publisherOf()
+  const sent = publisher.send('Hello')
+  let { id } = (await nextPublished()).message
+
+  if (isSignedAgain) {
+    publisher.signAgain(id)
+    id = (await nextPublished()).message.id
+  }
+
+  publisher.onOutcome({
+    kind: 'refused',
+    id,
+    reason: 'not-allowed',
+    retryAfterMs: 0,
+    mayHaveArrived,
+  })
+  await expect(sent).rejects.toMatchObject({ code })
+})
+
 it('names its last message at a new edge, unless it has sent none', async () => {
   const { codec, publisher, published, nextPublished, sendAndConfirm } = await publisherOf()
   await publisher.announceLastMessage()

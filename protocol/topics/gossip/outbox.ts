@@ -225,7 +225,9 @@ export class PublisherOutbox {
     }
 
     if (reason !== 'stale') {
-      this.#ports.emit({ kind: 'refused', id, reason, retryAfterMs })
+      // Losing the relay floods every unaccepted message, so this covers an earlier socket too.
+      const mayHaveArrived = entry.wasSentToNeighbours
+      this.#ports.emit({ kind: 'refused', id, reason, retryAfterMs, mayHaveArrived })
       return
     }
 

@@ -110,6 +110,8 @@ export interface PublishRefusal {
   readonly id: string
   readonly reason: Exclude<RefusalReason, 'stale'>
   readonly retryAfterMs: number
+  /** True if a neighbour, or the relay on an earlier socket, may have got the message before. */
+  readonly mayHaveArrived: boolean
 }
 
 /** What has become of a message that we have published. */
