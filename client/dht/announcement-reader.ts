@@ -1,7 +1,6 @@
 // Looks up other peers' *announcements*, the signed records in which they describe themselves and
 // list their *capabilities* (named services). announcer.ts publishes this client's own.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -9,7 +8,7 @@ import { DHT_PROVIDERS_ANSWERED_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import type { Key } from '../../protocol/dht/types.ts'
 import type { KnownPeer, Provider } from './api.ts'
-import { skipMissingOrInvalid } from './errors.ts'
+import { skipMissingOrInvalid, unverifiedError } from './errors.ts'
 import type { DhtQueries, QueryOptions } from './queries.ts'
 import type { SignedRecords } from './signed-records.ts'
 
@@ -36,7 +35,7 @@ export class AnnouncementReader {
     const found = await this.#records.find('announcement', peer, NO_BYTES, options)
     const announcement = tryDecodeAnnouncement(found.value)
     if (announcement === undefined) {
-      throw new WaypostError('unverified', 'the announcement is malformed')
+      throw unverifiedError('the announcement is malformed')
     }
 
     const { addresses, capabilities, rooms, mailbox, region, edges = [] } = announcement

@@ -3,7 +3,6 @@
 // answer is invalid. Whatever fails a check is also counted as dropped in the client's metrics.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProviderListHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
@@ -20,7 +19,7 @@ import {
 import type { FeatureHost } from '../core/index.ts'
 import type { EdgeClock } from '../core/internals.ts'
 import type { Provider } from './api.ts'
-import { invalidAnswerError } from './errors.ts'
+import { invalidAnswerError, unverifiedError } from './errors.ts'
 import { NOTHING_FOUND, type Verdict } from './verdicts.ts'
 
 /** The parts of the client that are needed to sign and verify records. */
@@ -128,7 +127,7 @@ export class AnswerChecker {
     this.#host.report.dropped('unexpected')
     return {
       kind: 'invalid',
-      error: new WaypostError('unverified', 'the answer does not match the request'),
+      error: unverifiedError('the answer does not match the request'),
     }
   }
 

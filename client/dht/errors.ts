@@ -33,7 +33,12 @@ export function refusedError(answer: Extract<DhtAnswer, { kind: 'refused' }>): W
 
 export function invalidAnswerError(reason: DhtRefusal): WaypostError {
   const problem = `the answer failed verification: ${reason}`
-  return new WaypostError('unverified', problem, describeRefusal(reason))
+  return unverifiedError(problem, describeRefusal(reason))
+}
+
+export function unverifiedError(problem: string, details?: RefusalDetails): WaypostError {
+  const hint = 'A peer sent data that failed verification. Ask another peer.'
+  return new WaypostError('unverified', problem, { hint, ...details })
 }
 
 export function isCausedBy(error: unknown, reason: DhtRefusal): error is WaypostError {

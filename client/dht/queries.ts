@@ -8,14 +8,13 @@
 // than `ok` or `nothing` makes the read throw. `#write` describes how the result of a write is
 // chosen.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
 import type { DhtAnswer, DhtRequest, Key } from '../../protocol/dht/types.ts'
 import { AnswerChecker, type DhtHost, type FoundRecord } from './answer-checker.ts'
 import type { Provider } from './api.ts'
-import { isTemporary, refusedError } from './errors.ts'
+import { isTemporary, refusedError, unverifiedError } from './errors.ts'
 import {
   awaitBestVerdict,
   chooseVerdict,
@@ -250,7 +249,7 @@ function expiryOrThrow(verdict: Verdict<number>): number {
 
   // The source has answered "nothing found", which makes no sense for a write.
   if (expiresAtMs === undefined) {
-    throw new WaypostError('unverified', 'the answer does not match the request')
+    throw unverifiedError('the answer does not match the request')
   }
 
   return expiresAtMs

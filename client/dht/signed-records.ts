@@ -22,6 +22,7 @@ import {
 } from '../../protocol/dht/types.ts'
 import type { DhtHost, FoundRecord } from './answer-checker.ts'
 import type { Published } from './api.ts'
+import { unverifiedError } from './errors.ts'
 import type { DhtQueries, QueryOptions } from './queries.ts'
 import { RecentRecords } from './recent-records.ts'
 import type { SequenceStore } from './sequence-store.ts'
@@ -177,7 +178,7 @@ export class SignedRecords {
     const highestSeen = await this.#sequences.getSequence('seen', key)
     if (highestSeen !== undefined && highestSeen > sequence) {
       this.#host.report.dropped('stale')
-      throw new WaypostError('unverified', 'the record is older than one seen before', {
+      throw unverifiedError('the record is older than one seen before', {
         cause: 'stale',
       })
     }
@@ -209,8 +210,7 @@ export class SignedRecords {
     }
 
     this.#host.report.dropped('wrong-key')
-    throw new WaypostError(
-      'unverified',
+    throw unverifiedError(
       `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,
     )
   }

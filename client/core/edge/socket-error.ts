@@ -50,7 +50,11 @@ export function errorForEndReason(
       return foreignIdentityError()
 
     case 'identity-replaced':
-      return new WaypostError('signed-out', 'this identity has been replaced', { reason, cause })
+      return new WaypostError('signed-out', 'this identity has been replaced', {
+        reason,
+        cause,
+        hint: 'Connect again.',
+      })
 
     case 'unreachable':
       return unreachableError(edge, cause)

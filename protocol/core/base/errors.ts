@@ -30,8 +30,6 @@ export const HINTS = {
   declined: "Check the peer's listener for this channel.",
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',
-  unverified: 'A peer sent data that failed verification. Ask another peer.',
-  'signed-out': 'Connect again, once the user has logged in.',
 } as const
 
 /**
@@ -55,9 +53,15 @@ type FeatureCode =
   | 'not-uploaded'
   | 'unsent-work'
   | 'host-changed'
+  | 'unverified'
 
 /** Codes for problems with an identity or a user. These errors bring their own hints too. */
-type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices' | 'key-changed'
+type IdentityCode =
+  | 'identity-locked'
+  | 'identity-conflict'
+  | 'too-many-devices'
+  | 'key-changed'
+  | 'signed-out'
 
 /**
  * The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives

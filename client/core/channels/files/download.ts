@@ -104,7 +104,7 @@ export class Download {
       const hasWrongSize = done ? this.#receivedBytes < size : this.#receivedBytes > size
       if (hasWrongSize) {
         const problem = `the file does not have the ${size} bytes that its sender announced`
-        throw new WaypostError('unverified', problem)
+        throw new WaypostError('unverified', problem, { hint: 'Ask for the file again.' })
       }
 
       this.#options.onProgress?.(done ? 1 : this.#receivedBytes / size)

@@ -315,7 +315,9 @@ async function readOffset(stream: PeerStream, size: number): Promise<number> {
     return offset
   }
 
-  throw new WaypostError('unverified', 'the receiver asked for a position outside the file')
+  throw new WaypostError('unverified', 'the receiver asked for a position outside the file', {
+    hint: 'Send the file again.',
+  })
 }
 
 /**
