@@ -170,8 +170,9 @@ export class ClientSender implements ChannelOwner {
     }
   }
 
-  /** True if mail recognizes the recipient as our own peer or user. Channels call it unbound. */
-  readonly isSelf = (to: To): boolean => this.#router?.isSelf(to) ?? false
+  withoutSelf(list: readonly To[]): readonly To[] | undefined {
+    return this.#router?.withoutSelf(list)
+  }
 
   /** The callback through which features observe each `send()`, once a feature is open. */
   get onSend(): ChannelOwner['onSend'] {

@@ -30,8 +30,8 @@ export interface MessageRouter {
    * includes it.
    */
   readonly unsent: number
-  /** True if the recipient is this client's own identity or user, which a list in `to` skips. */
-  isSelf(to: To): boolean
+  /** Returns a list in `to` without this client's own identity or user, if it names others too. */
+  withoutSelf(list: readonly To[]): readonly To[]
   /** Sends a reliable message. The application's `send()` settles with the result. */
   send(message: RoutedMessage): Promise<Via>
   /**

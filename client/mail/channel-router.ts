@@ -20,6 +20,7 @@ import {
 } from '../core/index.ts'
 import {
   describeRecipient,
+  distinctRecipients,
   getEdges,
   type Handling,
   type LinkedMessage,
@@ -88,7 +89,16 @@ export class ChannelRouter implements MessageRouter {
     return this.#mail?.unsent ?? 0
   }
 
-  isSelf(to: To): boolean {
+  /**
+   * Leaves out the sender, unless the list names nobody else. The call would then succeed although
+   * the message went nowhere, so we keep the sender, and let the send fail.
+   */
+  withoutSelf(list: readonly To[]): readonly To[] {
+    const others = distinctRecipients(list).filter((to) => !this.#isSelf(to))
+    return others.length > 0 ? others : list
+  }
+
+  #isSelf(to: To): boolean {
     const { id, userId } = parseRecipient(to)
     return id === undefined ? userId === this.#host.waypost.userId : id === this.#host.self.id
   }

@@ -33,7 +33,7 @@ export function open(waypost: Waypost): void {
         })
       }
 
-      const to = options.to === undefined ? undefined : distinctRecipients(options.to)
+      const to = options.to === undefined ? undefined : distinctRecipients([options.to].flat())
       return getCalls().share({ room: getApplicationRoom(room, 'addMedia'), stream, to, metadata })
     },
     hasRealtimeTraffic: () => calls?.isActive === true,

@@ -192,8 +192,8 @@ export interface ChannelEvents<Message, Reply, From> {
   /**
    * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered`
    * and then `handled`, or else `failed` or `expired`. Each state is reported once, and only after
-   * `send()` has settled. Receipts require a persistent identity, and are stored until the channel
-   * has a listener.
+   * `send()` has settled. Receipts require a persistent identity, and are stored until a listener
+   * in any tab has had them.
    */
   receipt(receipt: MailReceipt): void
 }

@@ -78,7 +78,7 @@ export class ChannelSender {
       return { ...(await firstSuccess(sendings)), to }
     }
 
-    return sendToEach(list, sendToListEntry, this.#owner.isSelf)
+    return sendToEach(this.#owner.withoutSelf?.(list) ?? list, sendToListEntry)
   }
 
   /** Sends to one recipient, or to everyone. The promise has the message's `id` as a property. */

@@ -71,8 +71,10 @@ interface ClientOnly {
   readonly isClosed: boolean
   /** Called for each reliable message that the application sends. */
   readonly onSend: SendListener | undefined
-  /** True if the recipient is the sender itself, whom `send()` skips in a list. */
-  readonly isSelf: (to: To) => boolean
+  /**
+   * Leaves the sender itself out of a list in `to`. Returns undefined to keep the list as it is.
+   */
+  withoutSelf(list: readonly To[]): readonly To[] | undefined
   /** Called when the application adds a listener to any channel. */
   onListen(event: string): void
 }

@@ -21,8 +21,7 @@ function namesFromNarrowest(to: To): string[] {
  * Leaves out each recipient that an earlier one repeats, or that a broader one includes, as a user
  * includes all of their tabs.
  */
-export function distinctRecipients(to: To | readonly To[]): To[] {
-  const recipients = isList(to) ? to : [to]
+export function distinctRecipients(recipients: readonly To[]): To[] {
   const listedNames = new Set(recipients.map((recipient) => namesFromNarrowest(recipient)[0]))
   const seen = new Set<string | undefined>()
 
@@ -36,26 +35,26 @@ export function distinctRecipients(to: To | readonly To[]): To[] {
   })
 }
 
-/**
- * Leaves out the sender, unless the list names nobody else. The call would then succeed although
- * the message went nowhere, so we keep the sender, and let the send fail.
- */
-function withoutSelfUnlessAlone(recipients: To[], isSelf?: (to: To) => boolean): To[] {
-  const others = recipients.filter((to) => !isSelf?.(to))
-  return others.length > 0 ? others : recipients
+/** False for the errors which promise that a message was not delivered (docs/guarantees.md). */
+export function mayHaveArrived({ code }: WaypostError): boolean {
+  return !['declined', 'not-allowed', 'too-large', 'queue-full'].includes(code)
+}
+
+/** Chooses one of several sends' errors. A refusal must not hide a copy that may have arrived. */
+function decisiveError(errors: readonly WaypostError[]): WaypostError | undefined {
+  return errors.find(mayHaveArrived) ?? errors[0]
 }
 
 /**
  * Starts `send` for all distinct recipients at once, and waits for every outcome. If any of them
  * has failed, it rejects with an error that lists the failures. An invalid argument is a mistake in
- * the whole call, so if that is the first failure, it rejects with that error as it is.
+ * the whole call, so if that is the decisive failure, it rejects with that error as it is.
  */
 export async function sendToEach<Result>(
   list: readonly To[],
   send: (to: To) => Promise<Result>,
-  isSelf?: (to: To) => boolean,
 ): Promise<Result[]> {
-  const recipients = withoutSelfUnlessAlone(distinctRecipients(list), isSelf)
+  const recipients = distinctRecipients(list)
   const sendings = recipients.map(send)
   const outcomes = await Promise.allSettled(sendings)
 
@@ -66,7 +65,7 @@ export async function sendToEach<Result>(
     return Promise.all(sendings)
   }
 
-  const cause = failures[0]?.error
+  const cause = decisiveError(failures.map(({ error }) => error))
   if (!(cause instanceof WaypostError)) {
     throw cause
   }
@@ -76,7 +75,9 @@ export async function sendToEach<Result>(
   throw Object.assign(error, { failures })
 }
 
-/** Resolves as soon as one of the sends does. If all of them fail, rejects like the first. */
+/** Resolves as soon as one of the sends does. If all of them fail, rejects with `decisiveError`. */
 export function firstSuccess<Result>(sendings: readonly Promise<Result>[]): Promise<Result> {
-  return Promise.any(sendings).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+  return Promise.any(sendings).catch(({ errors }: AggregateError) =>
+    Promise.reject(decisiveError(errors)),
+  )
 }

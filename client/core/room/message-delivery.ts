@@ -26,6 +26,7 @@ import type { LinkMessage } from '../../../protocol/core/room/delivery/outbox-me
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
+import { mayHaveArrived } from '../channels/recipients.ts'
 import type { Links } from '../link/links.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { ClientServices } from './client-services.ts'
@@ -38,8 +39,10 @@ interface SendCall {
   readonly options: TimedOptions
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
-  /** Why the most recent copy has failed. */
-  error?: WaypostError
+  /** The number of copies that we have sent, including those that have no outcome yet. */
+  copies: number
+  /** The errors of the copies that were certainly not delivered. */
+  readonly refusals: WaypostError[]
   /** The path of the most recent copy that a member has acknowledged. */
   via?: Via
 }
@@ -145,7 +148,7 @@ export class MessageDelivery {
     const sendId = ++this.#lastSendId
     const priorityIndex = PRIORITIES.indexOf(options.priority ?? 'normal')
     const { promise: sending, resolve, reject } = Promise.withResolvers<Via>()
-    this.#callsBySendId.set(sendId, { options, resolve, reject })
+    this.#callsBySendId.set(sendId, { options, resolve, reject, copies: 0, refusals: [] })
 
     if (to !== undefined) {
       // The link applies the timeout and the signal to such a message.
@@ -200,7 +203,7 @@ export class MessageDelivery {
       case 'append':
         return this.#frames.appendMessage(effect.attemptId, effect.frame)
       case 'settled':
-        return this.#settle(this.#takeCall(effect.sendId), effect.outcome)
+        return this.#settle(effect.sendId, effect.outcome)
     }
   }
 
@@ -226,6 +229,9 @@ export class MessageDelivery {
   #sendCopy(message: LinkMessage, bytes: Uint8Array): void {
     const call = this.#callsBySendId.get(message.sendId)
     const options = this.#linkOptionsFor(message, call)
+    if (call !== undefined) {
+      call.copies++
+    }
 
     this.#sendByLink(message.member, 'messages', bytes, options).then(
       (via) => {
@@ -236,8 +242,8 @@ export class MessageDelivery {
         this.#reportToOutbox(message, 'delivered')
       },
       (error: WaypostError) => {
-        if (call !== undefined) {
-          call.error = error
+        if (!mayHaveArrived(error)) {
+          call?.refusals.push(error)
         }
 
         this.#reportToOutbox(message, toLinkOutcome(error))
@@ -293,22 +299,29 @@ export class MessageDelivery {
     this.#dispatch({ kind: 'linkSettled', message, outcome })
   }
 
-  #settle(call: SendCall | undefined, outcome: SendOutcome): void {
+  #settle(sendId: number, outcome: SendOutcome): void {
+    const call = this.#takeCall(sendId)
+    if (call === undefined) {
+      return
+    }
+
     switch (outcome) {
       case 'member': // A member has acknowledged its copy.
       case 'edge': // The edge has added the frame to its log.
       case 'empty': // Nobody else is in the room.
         // Without an acknowledged copy there is no path to report, and we name the edge's relay.
-        return call?.resolve(call.via ?? 'relay')
+        return call.resolve(call.via ?? 'relay')
 
       case 'queue-full': {
         const problem = `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`
-        return call?.reject(new WaypostError('queue-full', problem))
+        return call.reject(new WaypostError('queue-full', problem))
       }
 
       case 'unreachable': {
-        const problem = 'we lost the peers, and nobody confirmed the message; it may still arrive'
-        return call?.reject(call.error ?? new WaypostError('peer-unreachable', problem))
+        // A refusal speaks for the whole message only if every copy was refused.
+        const refusal = call.refusals.length === call.copies ? call.refusals[0] : undefined
+        const problem = 'nobody confirmed the message; it may still arrive'
+        return call.reject(refusal ?? new WaypostError('peer-unreachable', problem))
       }
     }
   }

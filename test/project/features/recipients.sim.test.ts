@@ -128,7 +128,7 @@ describe('in a room', () => {
     const sending = ada.run(() => room.channel('chat').sendFile(new Blob(['abc']), { to }))
 
     expect(await failureOf(sending)).toEqual({
-      code: 'declined',
+      code: 'peer-unreachable',
       failures: [
         [CY, 'declined'],
         [NOBODY, 'peer-unreachable'],
