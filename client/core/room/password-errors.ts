@@ -4,10 +4,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
 export function wrongPasswordError(room: string): WaypostError {
-  return new WaypostError(
-    'wrong-password',
-    `the password does not match that of the other members of the room '${room}'`,
-  )
+  return new WaypostError('wrong-password', `the room '${room}' has a different password`)
 }
 
 export function slowPasswordError(room: string): WaypostError {
