@@ -153,7 +153,7 @@ export interface Game<
   /**
    * Gives up this tab's seat and closes the room, whereas `room.close()` alone holds the seat. It
    * waits for the host for at most a second, so it also works offline. A host that it could not
-   * reach frees the seat after the usual 20 seconds. Calling this again is harmless.
+   * reach frees the seat 20 seconds after the room's `leave` event. Calling this again is harmless.
    *
    * @example
    * const game = await joinGame(room, { seats: 2, initial: () => ({}), moves: {} })
