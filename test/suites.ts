@@ -55,7 +55,7 @@ const STANDARD = [
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
   'core/edge-connection/transport.client',
-  'core/api/forgery.client',
+  'core/api/{file-labels,forgery}.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
@@ -99,7 +99,7 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'server/{early-join,hostile-callers,login,login-*}.client',
+  'server/{backend,early-join,hostile-callers,login,login-*}.client',
   'server/room-{attachments,log,successor}.client',
   'users/*.client',
 

@@ -216,7 +216,7 @@ describe('rooms', () => {
     await (await openClient(edge.url, ada)).join(name)
     await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
     const events: unknown[] = []
-    room.on('server', (server) => events.push(server))
+    room.on('join', (peer) => events.push(peer))
 
     expect(await backend.online(name)).toMatchObject([
       { userId: 'ada', claims: { role: 'lead' } },
@@ -225,32 +225,44 @@ describe('rooms', () => {
     expect(events).toEqual([])
   })
 
-  it('the server sends as a member that is listed apart, and then leaves', async () => {
+  it('the server sends as a peer with a mark, and then leaves', async () => {
     const name = newRoom()
     await backend.send('toasts', 'to nobody', { to: { room: name } })
     const room = await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
     expect(room.host.isSelf).toBe(true)
 
     const seen: unknown[] = []
-    room.on('join', () => seen.push('join'))
-    room.on('leave', () => seen.push('leave'))
+    room.on('join', ({ userId }) => seen.push(`join ${userId}`))
+    room.on('leave', ({ userId }) => seen.push(`leave ${userId}`))
     room.channel('toasts').on('message', (message, { from }) => {
-      const servers = room.servers.map(({ userId }) => userId)
-      seen.push({ message, from: from.userId, peers: room.peers.length, servers })
+      const marks = room.everyone.map(({ isServer }) => isServer)
+      seen.push({ message, from: from.userId, marks })
     })
     await backend.send('toasts', 'deployed', { to: { room: name } })
 
-    await expect.poll(() => room.servers).toEqual([])
-    expect(seen).toEqual([{ ...fromServer('deployed'), peers: 0, servers: [SERVER_USER_ID] }])
+    await expect
+      .poll(() => seen)
+      .toEqual([
+        `join ${SERVER_USER_ID}`,
+        { ...fromServer('deployed'), marks: [false, true] },
+        `leave ${SERVER_USER_ID}`,
+      ])
+    expect(room.peers).toEqual([])
   })
 
-  it('sending to a room with a password fails', async () => {
+  it('the server reaches only the room without a password', async () => {
     const name = newRoom()
     const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
-    await ada.join(name, { password: 'a password of this test' })
+    const bob = await openClient(edge.url, withAccess({ userId: 'bob' }))
+    const rooms = [await ada.join(name, { password: 'of this test' }), await bob.join(name)]
+    const receivers: unknown[] = []
+    for (const room of rooms) {
+      room.channel('toasts').on('message', () => void receivers.push(room.self.userId))
+    }
 
-    const sending = backend.send('toasts', 'deployed', { to: { room: name } })
-    expect(await codeOf(sending)).toBe('wrong-password')
+    await backend.send('toasts', 'deployed', { to: { room: name } })
+    await expect.poll(() => receivers).toEqual(['bob'])
+    expect(await backend.online(name)).toMatchObject([{ userId: 'bob' }])
   })
 })
 

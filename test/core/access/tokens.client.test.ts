@@ -282,14 +282,25 @@ it('a peer that has left the room cannot exchange messages with the application 
   expect(received).toEqual(['inside'])
 })
 
-it('room passwords work together with tokens', async () => {
+it("a token's rooms apply to the name of a room with a password", async () => {
   const name = newRoom()
-  const join = async (userId: string, password: string) =>
-    (await openClient(edge.url, withAccess({ userId }))).join(name, { password })
-  await join('ada', 'right')
-  const room = await join('bob', 'right')
+  const join = async (userId: string, rooms: string[]) =>
+    (await openClient(edge.url, withAccess({ userId, rooms }))).join(name, { password: 'right' })
+  await join('ada', [name])
+  const room = await join('bob', [name])
   await expect.poll(() => room.peers).toMatchObject([{ userId: 'ada' }])
-  expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
+  expect(await codeOf(join('eve', ['another']))).toBe('not-allowed')
+})
+
+it('a spectator who enters an empty room with a password does not lock the team out', async () => {
+  const name = newRoom()
+  const spectator = await openClient(edge.url, withAccess({ userId: 'eve', rights: ['join'] }))
+  const evesRoom = await spectator.join(name, { password: 'mine now' })
+
+  await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
+  const room = await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
+  await expect.poll(() => room.peers).toMatchObject([{ userId: 'ada' }])
+  expect(evesRoom.peers).toEqual([])
 })
 
 it('a member is shown as reconnecting, not as having left, if its token endpoint is down when its access expires', async () => {

@@ -58,40 +58,45 @@ async function attack(room: string, credentials: Uint8Array = new Uint8Array(113
 }
 
 describe('room passwords', { timeout: 90_000 }, () => {
-  it('refuse a peer with a wrong or missing password, and admit it when it retries with the right one', async () => {
+  it('lead to separate rooms, whoever comes first', async () => {
+    const name = newRoom()
+    const join = async (options: { password?: string }, who: string) =>
+      (await openClient(edge.url)).join(name, { ...options, presence: { name: who } })
+    const passwords = [{ password: 'wrong' }, {}, { password }]
+
+    const inboxes: unknown[][] = []
+    for (const [index, options] of passwords.entries()) {
+      const room = await join(options, `first ${index}`)
+      expect(room.peers).toEqual([])
+      inboxes.push(inboxOf(room))
+    }
+
+    for (const [index, options] of passwords.entries()) {
+      const room = await join(options, `second ${index}`)
+      await sees(room, [`first ${index}`])
+      await room.channel('chat').send(index)
+      expect(room.name).toBe(name)
+    }
+
+    await expect.poll(() => inboxes).toEqual([[0], [1], [2]])
+  })
+
+  it('let a client change to another password only after it has left', async () => {
     const name = newRoom()
     const ada = await enter(name, 'Ada')
     const inbox = inboxOf(ada.room)
     const bob = await openClient(edge.url)
-    expect(await codeOf(bob.join(name, { password: 'wrong' }))).toBe('wrong-password')
-    expect(await codeOf(bob.join(name))).toBe('wrong-password')
+    const mistyped = await bob.join(name, { password: 'wrong' })
+    await expect(bob.join(name, { password })).rejects.toThrow(/already .* another password/)
     expect(getClient(ada.waypost).links.all.size).toBe(0)
+
+    void mistyped.close()
     const room = await bob.join(name, { password, presence: { name: 'Bob' } })
     await room.channel('chat').send('hello')
     await sees(ada.room, ['Bob'])
-    await sees(room, ['Ada'])
     await expect.poll(() => inbox).toEqual(['hello'])
     expect((await bob.join(name, { password })).peers).toBe(room.peers)
-    expect(await codeOf(bob.join(name, { password: 'wrong' }))).toBe('wrong-password')
     await expect(bob.join(newRoom(), { password: '' })).rejects.toThrow(TypeError)
-  })
-
-  it('cannot be used to lock a room that was created without one', async () => {
-    const { name } = await openRoom(edge.url, [{}])
-    const bob = await openClient(edge.url)
-    expect(await codeOf(bob.join(name, { password }))).toBe('wrong-password')
-    await attack(name)
-    expect(await codeOf(bob.join(name))).toBe('none')
-  })
-
-  it('let only one password win when peers join an empty room simultaneously with different passwords', async () => {
-    const name = newRoom()
-    const clients = await Promise.all([0, 1, 2, 3].map(() => openClient(edge.url)))
-    const codes = await Promise.all(
-      clients.map((each, i) => codeOf(each.join(name, { password: `${i % 2}` }))),
-    )
-    expect(codes.slice(0, 2)).toEqual(codes.slice(2))
-    expect(codes.slice(2).sort()).toEqual(['none', 'wrong-password'])
   })
 
   it("deny a link to a peer that has copied a member's credentials", async () => {
