@@ -56,7 +56,6 @@ export type {
   RoomChannel,
   RoomFileOptions,
   RoomHost,
-  RoomMember,
   RoomPeer,
   RoomSelf,
   SendOptions,

@@ -111,7 +111,6 @@ const CORE_ORDER = [
   'client/core/channels/channels.ts',
   'client/core/status.ts',
   'client/core/link/peer-link.ts',
-  'client/core/room/password-errors.ts',
   'client/core/incoming.ts',
   'client/core/room/message-receiver.ts',
   'client/core/edge/socket-error.ts',

@@ -6,8 +6,8 @@ import { chunkCount } from '../../protocol/attachments/layout.ts'
 import {
   ATTACHMENT_ID_BYTES,
   CHUNK_BYTES,
-  LABEL_LENGTH_MAX,
 } from '../../protocol/attachments/limits.ts'
+import { LABEL_LENGTH_MAX } from '../../protocol/core/base/file-labels.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

@@ -31,7 +31,6 @@ export type {
   PresenceEvents,
   PresenceScope,
   Reachability,
-  RoomMember,
   RoomPeer,
   RoomSelf,
   To,

@@ -17,6 +17,7 @@ import {
   type RoomPeer,
   type RoomSelf,
 } from '../core/index.ts'
+import { isServerUser } from '../core/internals.ts'
 import { mergePresence } from '../core/internals.ts'
 
 export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
@@ -76,8 +77,8 @@ export class DocumentPresence {
   }
 
   /** Says who this client is, which makes it visible to the others. */
-  identify(self: Omit<RoomSelf<Presence>, 'isSelf' | 'presence'>): void {
-    this.#self = { ...self, isSelf: true, presence: this.#ownPresence }
+  identify(self: Omit<RoomSelf<Presence>, 'isSelf' | 'isServer' | 'presence'>): void {
+    this.#self = { ...self, isSelf: true, isServer: isServerUser(self), presence: this.#ownPresence }
     this.events.emit('presence', this.#ownPresence)
   }
 
@@ -99,6 +100,7 @@ export class DocumentPresence {
     const snapshot = {
       ...sender,
       isSelf: false,
+      isServer: isServerUser(sender),
       state: 'connected',
       via,
       presence,

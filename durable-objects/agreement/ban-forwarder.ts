@@ -4,6 +4,7 @@
 // has confirmed it, so it survives a failed call or a restart.
 
 import type { LedgerEntry } from '../../protocol/agreement/ledger.ts'
+import { hasPasswordTag } from '../../protocol/core/base/names.ts'
 import type { Alarm } from '../core/alarm.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { BanChanges } from './room-bans.ts'
@@ -70,12 +71,10 @@ export class BanForwarder {
   }
 
   async #notifyRoom(changes: BanChanges): Promise<void> {
-    // An agreement's object is named like its room. If the room has a password, the name has a
-    // second line, and the room does not enforce bans.
+    // An agreement's object is named like its room. A room with a password enforces no bans.
     const name = this.#ctx.id.name ?? ''
-    const hasPassword = name.includes('\n')
 
-    if (changes.length > 0 && !hasPassword) {
+    if (changes.length > 0 && !hasPasswordTag(name)) {
       await this.#rooms.getByName(name).callFeature('agreement', changes)
     }
   }

@@ -3,14 +3,12 @@
 // each ban here after its votes have been verified, and the room stores it, so that a join needs
 // no call to another object.
 //
-// The edge cannot tell who knows a room's password, so two settings list the rooms with agreements.
-// In AGREEMENT_ROOMS, passwords are refused and bans are enforced. In AGREEMENT_PASSWORD_ROOMS,
-// passwords are allowed and the edge enforces no bans.
+// Bans are enforced in the rooms of AGREEMENT_ROOMS, unless they have a password.
 
 import { findRoomSetting, type RoomLists } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import { hasPasswordTag } from '../../protocol/core/base/names.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { hasPasswordProof } from '../../protocol/core/room/key/credentials.ts'
 import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 
 /**
@@ -20,11 +18,6 @@ import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/featu
 export type BanChanges = readonly (readonly [key: string, isBanned: boolean])[]
 
 const BANNED: Refusal = { code: 'not-allowed', retryAfterMs: 0 }
-const PASSWORD_REFUSED: Refusal = {
-  ...BANNED,
-  detail:
-    'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
-}
 
 /** A socket's *lease* is its time-limited access, and describes its user as JSON. */
 export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | undefined {
@@ -39,7 +32,8 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   // The object's name is the network, a separator, and the room's name.
   const roomName = (room.ctx.id.name ?? '').slice(room.network.length + 1)
 
-  if (findRoomSetting(room.env as RoomLists, roomName) !== 'AGREEMENT_ROOMS') {
+  const setting = findRoomSetting(room.env as RoomLists, roomName)
+  if (setting !== 'AGREEMENT_ROOMS' || hasPasswordTag(roomName)) {
     return undefined
   }
 
@@ -58,13 +52,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
 
   return {
     observe() {}, // Bans do not depend on what happens in the room.
-    checkJoin({ peer, membership }, lease) {
-      if (membership && hasPasswordProof(membership.credentials)) {
-        return PASSWORD_REFUSED
-      }
-
-      return isBanned(peer, lease) ? BANNED : undefined
-    },
+    checkJoin: ({ peer }, lease) => (isBanned(peer, lease) ? BANNED : undefined),
     // The agreement's object calls this with new decisions, and repeats all bans when it starts.
     onObjectMessage(changes) {
       for (const [key, isImposed] of changes as BanChanges) {

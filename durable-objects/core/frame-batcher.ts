@@ -10,7 +10,6 @@
 // a pause are *held*: they are queued for each member, but do not cause a flush.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
-import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/batch.ts'
 import { BroadcastPacer } from './broadcast-pacer.ts'
 import type { Connection, Connections } from './connections.ts'
@@ -22,7 +21,6 @@ const WAIT_MS_MAX = 100
 
 interface BroadcastOptions {
   readonly except?: Connection | undefined
-  readonly only?: ((member: ConnectedMember) => boolean) | undefined
   /** A lossy frame skips the members that have too many unread bytes. */
   readonly isLossy?: boolean
 }
@@ -65,13 +63,13 @@ export class FrameBatcher {
 
   /** Sends a frame to all members. Returns the number of members that a lossy frame has skipped. */
   broadcast(frame: Uint8Array, options: BroadcastOptions = {}): number {
-    const { except, only = () => true, isLossy = false } = options
+    const { except, isLossy = false } = options
     const connections = this.#connections.bySocket
     const timing = this.#pacer.scheduleBroadcast(connections.size, this.#eventAtMs)
 
     let skipped = 0
     for (const connection of connections.values()) {
-      if (connection === except || !only(connection.member)) {
+      if (connection === except) {
         continue
       }
 

@@ -249,7 +249,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
       case 'sendAll': {
         const except = effect.except && this.#connections.connectionOf(effect.except)
-        const options = { except, isLossy: effect.lossy, only: effect.only }
+        const options = { except, isLossy: effect.lossy }
         const skipped = this.#batcher.broadcast(effect.frame, options)
         if (skipped > 0) {
           this.#countDrop('slow-receiver', skipped, nowMs)

@@ -215,7 +215,7 @@ class RoomReporter implements RoomObserver {
   }
 }
 
-/** A room's Durable Object is named `<network>/<room>`. */
+/** A room's Durable Object is named `<network>/<room>`. The result keeps any password tag. */
 function getRoomName({ ctx, network }: ObservedRoom): string {
   return (ctx.id.name ?? '').slice(`${network}/`.length)
 }

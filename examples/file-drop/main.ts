@@ -48,10 +48,7 @@ files.on('file', (offer, { from }) => {
   const card = showFile(offer)
   showTransfer(card, 'from', from, async (options) => {
     const file = await offer.accept(options)
-
-    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the
-    // user opened it in a tab.
-    const href = URL.createObjectURL(file.slice(0, file.size, 'application/octet-stream'))
+    const href = URL.createObjectURL(file)
     $('.row', card).append(
       Object.assign(el('a', 'button primary', 'Save'), { href, download: file.name }),
     )

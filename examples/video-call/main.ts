@@ -21,9 +21,8 @@ interface Presence {
   isHidden?: boolean
 }
 
-// The edge sees the room's name, but never the whole password.
+// Each password leads to a room of its own, and the edge never sees it.
 const password = secretInUrl()
-const roomName = `call-${password.slice(0, 16)}`
 const nameInput = $<HTMLInputElement>('#name')
 const joinButton = $<HTMLButtonElement>('#join')
 nameInput.value = guestName()
@@ -50,7 +49,7 @@ async function join() {
   showStatus('connecting')
   const room = await connect('/edge', { features: [calls] })
     .then((waypost) =>
-      waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }),
+      waypost.join<Presence>('call', { password, presence: { name: nameInput.value } }),
     )
     .catch((error) => {
       for (const track of camera.getTracks()) {

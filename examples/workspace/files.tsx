@@ -106,9 +106,7 @@ function Transfer({ transfer }: { transfer: FileTransfer }) {
 function SaveLink({ file }: { file: File }) {
   const [url, setUrl] = useState<string>()
   useEffect(() => {
-    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the
-    // user opened it in a tab.
-    const url = URL.createObjectURL(file.slice(0, file.size, 'application/octet-stream'))
+    const url = URL.createObjectURL(file)
     setUrl(url)
     return () => URL.revokeObjectURL(url)
   }, [file])

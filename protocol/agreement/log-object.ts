@@ -18,9 +18,8 @@ export interface Caller {
 
 /**
  * Each password of a room has its own agreement. `passwordTag` is derived from the password, and is
- * empty if there is none. It follows a line break, a character that room names cannot contain.
+ * empty if there is none.
  */
 export function agreementObjectName(network: string, room: string, passwordTag: string): string {
-  const name = roomObjectName(network, room)
-  return passwordTag === '' ? name : `${name}\n${passwordTag}`
+  return roomObjectName(network, room, passwordTag)
 }

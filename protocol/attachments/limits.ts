@@ -25,5 +25,3 @@ export const ATTACHMENT_TTL_MAX_MS = 30 * DAY_MS
 
 /** The id is random, and long enough that nobody can guess it. */
 export const ATTACHMENT_ID_BYTES = 16
-/** Longer file names and media types are shortened. */
-export const LABEL_LENGTH_MAX = 255

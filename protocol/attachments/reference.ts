@@ -3,10 +3,11 @@
 // become parts of a URL, and the name and the type end up in the page.
 
 import { fromBase64url } from '../core/base/encoding.ts'
+import { inertType, safeFileName } from '../core/base/file-labels.ts'
 import { jsonFields } from '../core/base/json.ts'
 import { isRoomName } from '../core/base/names.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { ATTACHMENT_BYTES_MAX, ATTACHMENT_ID_BYTES, LABEL_LENGTH_MAX } from './limits.ts'
+import { ATTACHMENT_BYTES_MAX, ATTACHMENT_ID_BYTES } from './limits.ts'
 
 /** Where the edge stores an attachment. */
 export interface AttachmentAddress {
@@ -24,16 +25,6 @@ export interface ParsedReference extends AttachmentAddress {
   readonly key: Uint8Array
   readonly hash: Uint8Array
 }
-
-/**
- * The media types that a browser shows without running scripts in the page's origin. An object URL
- * has that origin, so HTML or SVG from another user could read the page's keys.
- */
-const INERT_TYPE =
-  /^(image\/(avif|bmp|gif|heic|heif|jpeg|png|webp)|(audio|video)\/[a-z\d.-]+|application\/pdf|text\/plain)$/
-
-/** Path separators, control characters, and the marks that can disguise a file's extension. */
-const UNSAFE_IN_NAME = /[/\\\p{Cc}\p{Bidi_Control}]/gu
 
 /** Returns undefined unless the value is a reference. The name and the type are made harmless. */
 export function parseReference(value: unknown): ParsedReference | undefined {
@@ -55,7 +46,7 @@ export function parseReference(value: unknown): ParsedReference | undefined {
   }
 
   return {
-    name: name.slice(0, LABEL_LENGTH_MAX).replace(UNSAFE_IN_NAME, '_'),
+    name: safeFileName(name),
     type: inertType(type),
     size,
     id,
@@ -64,12 +55,6 @@ export function parseReference(value: unknown): ParsedReference | undefined {
     document,
     room: document === undefined ? undefined : room,
   }
-}
-
-function inertType(type: string): string {
-  // Parameters are dropped, because a browser reads `image/png;,text/html` as HTML.
-  const [mediaType = ''] = type.slice(0, LABEL_LENGTH_MAX).toLowerCase().split(';')
-  return INERT_TYPE.test(mediaType) ? mediaType : 'application/octet-stream'
 }
 
 function isSize(size: unknown): size is number {

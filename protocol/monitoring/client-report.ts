@@ -20,7 +20,6 @@ export const COUNTED_ERRORS = [
   'version-mismatch',
   'edge-unreachable',
   'not-allowed',
-  'wrong-password',
   'room-full',
   'rate-limited',
   'too-large',

@@ -1,6 +1,7 @@
 // Collects everything that the rooms of a network have reported about one peer. A peer can be in
 // several rooms, and can be a member of one room several times, for example with two tabs.
 
+import { withoutPasswordTag } from '../core/base/names.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { EMPTY_QUEUES, type QueueDepth } from './condition.ts'
 import { LinksBetweenGroups } from './group-links.ts'
@@ -84,7 +85,7 @@ function addRoom(result: PeerDetail, room: ReportedRoom, id: string): void {
 
   result.seenAtMs = Math.max(result.seenAtMs ?? 0, room.reportedAtMs)
   result.native ??= first.native ?? null
-  result.rooms.push({ name: room.name, sinceMs: first.sinceMs })
+  result.rooms.push({ name: withoutPasswordTag(room.name), sinceMs: first.sinceMs })
   result.links.push(...listPeerLinks(id, room.detail))
 
   if (first.region !== 'unknown') {

@@ -2,6 +2,7 @@
 // that is too large to show is sampled by taking the peers with the smallest ids. Ids are hashes,
 // so that sample is fair, and it is the same in every response.
 
+import { withoutPasswordTag } from '../core/base/names.ts'
 import { NEVER } from '../core/base/units.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { LinksBetweenGroups } from './group-links.ts'
@@ -87,7 +88,7 @@ export function buildTopology(readRooms: () => Iterable<ReportedRoom>, peersMax:
     }
 
     const roomId = rooms.length
-    rooms.push({ id: roomId, name, members: detail.size, region: commonRegion(members) })
+    rooms.push({ id: roomId, name: withoutPasswordTag(name), members: detail.size, region: commonRegion(members) })
 
     for (const member of members) {
       const peer = peers.get(member.id)

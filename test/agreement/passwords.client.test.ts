@@ -57,12 +57,10 @@ it('shares one agreement among all peers that know the password, and hides a ban
   await expect.poll(() => [ada.peers.length, bob.peers.length]).toEqual([1, 1])
 })
 
-it('refuses a password for a room in which the edge enforces bans, and names the setting to change', async () => {
-  const ada = await openClient(edge.url)
-  const joining = ada.join('lobby', { password })
-  expect(await codeOf(joining)).toBe('not-allowed')
-  await expect(joining).rejects.toMatchObject({
+it('refuses an agreement in a room whose password the edge does not expect, and names the setting to change', async () => {
+  const room = await (await openClient(edge.url)).join('lobby', { password })
+  await expect(openAgreement(room)).rejects.toMatchObject({
+    code: 'not-allowed',
     hint: expect.stringContaining('AGREEMENT_PASSWORD_ROOMS'),
   })
-  expect(await codeOf(ada.join('lobby'))).toBe('none')
 })

@@ -6,6 +6,7 @@ import type { Page } from 'playwright-core'
 import { renderSVG } from 'uqr'
 import { createServer, type ViteDevServer } from 'vite'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import { packageSources } from '../../scripts/package-sources.ts'
 import { root } from '../../scripts/paths.ts'
 import { goesOffline, TestBrowser } from '../support/browser.ts'
@@ -86,10 +87,11 @@ it('the chat example shows a new name, a reaction and an outage', async () => {
 })
 
 it('the chat example shows why it could not join', async () => {
-  await using client = await openClient(edge.url)
-  await client.join('lobby', { password: 'taken' })
-  const page = await open('chat/')
-  await shows(page, '[role=alert]', 'password')
+  const page = await browser.emptyPage()
+  const refusal = { code: CLOSE_CODE_BASE + REFUSAL['room-full'], reason: 'room-full' }
+  await page.routeWebSocket(/v1\/rooms/, (socket) => socket.close(refusal))
+  await page.goto(`${server.resolvedUrls?.local[0]}chat/`)
+  await shows(page, '[role=alert]', 'full')
   await shows(page, '#status', 'Disconnected')
 })
 

@@ -113,7 +113,7 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
 
   function Protected() {
     const [password, setPassword] = useState('first')
-    const [joined, { state, error, retry }] = useRoom<Cursor>(waypost, room, {
+    const [joined, { state }] = useRoom<Cursor>(waypost, room, {
       password,
       presence: { name },
     })
@@ -126,7 +126,6 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
       null,
       h('input', { onChange }),
       h('p', { id: 'state' }, [state, password, ...names].join()),
-      error && h('button', { id: 'error', type: 'button', onClick: retry }, error.code),
     )
   }
 

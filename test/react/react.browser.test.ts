@@ -68,7 +68,7 @@ describe('components in a room', () => {
     await shows(page, 'later', 'connected true undefined')
   })
 
-  it('rejoin with a new password, and report a wrong password as state', async () => {
+  it('move to another room when the password changes', async () => {
     const room = newRoom()
     const ada = await browser.page()
     await ada.addScriptTag({ content: script })
@@ -87,10 +87,8 @@ describe('components in a room', () => {
     })
     await ada.getByText('connected,second,Bob').waitFor()
     await ada.fill('input', 'third')
-    expect(await ada.locator('#error').textContent()).toBe('wrong-password')
-    await bob.close()
-    await ada.click('#error')
-    await ada.getByText('connected,third').waitFor()
+    await ada.getByText('connected,third', { exact: true }).waitFor()
+    await expect.poll(() => bob.peers).toEqual([])
   })
 
   it('stay in the room when other components replace them, and return when their effects run again', async () => {

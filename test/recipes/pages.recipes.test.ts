@@ -190,10 +190,15 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
   })
 
   it('shows a refusal, joins on request, and notices when its client closes', async () => {
-    const bob = await roomOf('Bob', crypto.randomUUID())
-    const page = await mount(bob.room.name)
+    // A client cannot be in two rooms of one name.
+    const name = newRoom()
+    const page = await open(url)
+    await page.evaluate(`client
+      .then((waypost) => waypost.join('${name}', { password: 'another' }))
+      .then((room) => void (globalThis.otherRoom = room))`)
+    await page.evaluate(`globalThis.chat = mountChat('${name}')`)
     await shows(page, STATUS, expect.stringContaining('password'))
-    await bob.room.close()
+    await page.evaluate('otherRoom.close()')
     await page.getByText('Try again').click()
     await shows(page, STATUS, 'connected')
     await page.evaluate('client.then((waypost) => waypost.close())')

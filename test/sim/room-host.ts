@@ -210,7 +210,7 @@ export class RoomHost implements MemberDirectory {
 
       case 'sendAll':
         for (const connection of [...this.#connections.values()]) {
-          if (connection.member === effect.except || effect.only?.(connection.member) === false) {
+          if (connection.member === effect.except) {
             continue
           }
 

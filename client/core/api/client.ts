@@ -39,7 +39,7 @@ export interface Waypost extends Closable {
    * The call waits for 30 seconds, or for `timeoutMs`. The client rejoins by itself after a lost
    * connection. Watch `room.state` to show that in your UI.
    *
-   * @throws {WaypostError} `not-allowed` if the token does not cover this room, `wrong-password`,
+   * @throws {WaypostError} `not-allowed` if the token does not cover this room,
    * `room-full` or `edge-unreachable`.
    * @example
    * const room = await waypost.join('lobby', { presence: { name: 'Ada' } })

@@ -2,7 +2,6 @@
 
 import type {
   DeclaredClaims,
-  DeclaredLogin,
   DeclaredPresence,
   DeclaredUser,
   PartialPresence,
@@ -59,6 +58,12 @@ export interface Peer<Presence extends object = DeclaredPresence> extends PeerCo
   /** True for this very tab, and false for your other tabs. */
   readonly isSelf: boolean
   /**
+   * True for your server, which joins a room for about a second to deliver `backend.send()`. It has
+   * no `claims` and never becomes the host. It can read the room like any peer, and the edge decides
+   * who has this mark, so keep such a peer in any list that tells users who can read along.
+   */
+  readonly isServer: boolean
+  /**
    * The state that the peer shares with the room, such as its name or cursor. The peer chooses it,
    * so do not trust it.
    *
@@ -89,17 +94,10 @@ export type PeerState = 'connected' | 'reconnecting'
 /** One of the `peers` of a room or a document: a `Peer` with its `state` and `via`. */
 export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & Reachability
 
-/**
- * One of a room's `peers`, whose `claims` are as certain as its `userId`. That is not so for every
- * `RoomPeer`: your server has no claims, and a document shows them only if it belongs to a room.
- */
-export type RoomMember<Presence extends object = DeclaredPresence> = RoomPeer<Presence> &
-  DeclaredLogin
-
 /** Your own entry in a room or a document. */
 export interface RoomSelf<Presence extends object = DeclaredPresence>
   extends Contact,
-    Pick<Peer, 'connectionId' | 'isSelf'> {
+    Pick<Peer, 'connectionId' | 'isSelf' | 'isServer'> {
   /** Your own presence, in which required fields are always there. */
   readonly presence: Presence
 }

@@ -22,7 +22,6 @@ import type {
   Peer,
   PresenceEvents,
   PresenceScope,
-  RoomMember,
   RoomPeer,
   RoomSelf,
   To,
@@ -37,14 +36,9 @@ export interface Room<Presence extends object = AnyPresence>
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
   /** Everyone else in the room, with their presence. Each change produces a new array. */
-  readonly peers: readonly RoomMember<Presence>[]
+  readonly peers: readonly RoomPeer<Presence>[]
   /** `self`, followed by `peers`. Each read returns a new array. */
-  readonly everyone: readonly (Room<Presence>['self'] | RoomMember<Presence>)[]
-  /**
-   * Your server's connections to the room. Your server joins briefly for `backend.send()`, and can
-   * then read the room's messages like any member. It is not in `peers` and never becomes the host.
-   */
-  readonly servers: readonly RoomPeer<Presence>[]
+  readonly everyone: readonly (Room<Presence>['self'] | RoomPeer<Presence>)[]
   /**
    * The members that are kept out of `peers`, because their key is not the one that this device has
    * approved for their user. They get none of your messages, but can use the room's document.
@@ -120,9 +114,10 @@ export interface JoinOptions<Presence> extends CallOptions {
   /** Your initial presence, which the other peers see as `peer.presence`. */
   readonly presence?: InitialPresence<Presence>
   /**
-   * The first peer in an empty room sets the password. If a later peer has a different one, or
-   * none, `join` rejects with `wrong-password`. Generate it with `crypto.randomUUID()`, because the
-   * edge and other peers can test guesses offline.
+   * Keeps out everyone who does not know it, including the edge. The same name with another
+   * password, or with none, is another room, so a wrong password opens an empty one. A client can be
+   * in only one of them at a time. Generate it with `crypto.randomUUID()`, because the edge can test
+   * guesses offline.
    */
   readonly password?: string | undefined
 }
@@ -166,14 +161,14 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
    * fire again when a peer merely reconnects.
    */
-  join(peer: RoomMember<Presence>): void
+  join(peer: RoomPeer<Presence>): void
   /**
    * A peer left the room, lost its access, or did not come back within the grace period of 30
    * seconds.
    */
-  leave(peer: RoomMember<Presence>): void
+  leave(peer: RoomPeer<Presence>): void
   /** A peer's `presence`, `state`, `via` or user changed. */
-  update(peer: RoomMember<Presence>): void
+  update(peer: RoomPeer<Presence>): void
   /**
    * `peers`, `self`, `presence`, `host` or `state` has changed. Use it to draw the room again.
    *
@@ -181,8 +176,6 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * room.on('change', () => console.log(room.state, room.peers.length))
    */
   change(): void
-  /** Your server arrived or left, so `room.servers` has changed. */
-  server(server: RoomPeer<Presence>): void
   /** `room.unapproved` has changed. */
   unapproved(): void
   /**

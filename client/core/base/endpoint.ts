@@ -23,7 +23,7 @@ export interface Endpoint {
 /** How messages travel on a link: directly, or through the relay. A mailbox is not a link. */
 export type LinkVia = Exclude<Via, 'mailbox'>
 
-/** True for the application's server, which a room lists in `servers` rather than in `peers`. */
+/** True for the application's server. This is the edge's word, so it must never hide a member. */
 export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean {
   return user?.userId === SERVER_USER_ID
 }

@@ -120,7 +120,7 @@ export class EarlyJoin {
     const { identity } = edge.client
 
     // A returning member would say where it left off. We have no position in the room yet.
-    const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials: keyCredentials }
+    const membership = { logId: 0, position: 0, term: 0, credentials: keyCredentials }
     const join = {
       version: WIRE_VERSION,
       peer: identity.bytes,

@@ -75,7 +75,7 @@ interface SocketMessage {
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. Only this class changes it. */
   edge: Edge
-  readonly #options: EdgeSocketOptions
+  #options: EdgeSocketOptions
   /**
    * Set if a feature, and not the application, has opened this socket. It is a name such as
    * `waypost/group`. Once the edge denies one socket of a kind, the others fail without trying.
@@ -110,6 +110,11 @@ export class EdgeSocket {
     const isAwaitingToken = this.#credentialsRequest !== undefined
     const tokenError = isAwaitingToken ? client.tokens?.problem(this.#options.scope) : undefined
     return this.#attemptError ?? tokenError ?? this.#closeError ?? infoError
+  }
+
+  /** For a path that takes time to compute. Call this before the first attempt. */
+  setPath(path: string): void {
+    this.#options = { ...this.#options, path }
   }
 
   /** The edge explains a ban in a frame, which the socket's owner reads and passes on to us. */

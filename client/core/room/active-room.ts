@@ -3,12 +3,11 @@
 // connection's events also go to a *view* (room-view.ts), which is behind the public `Room`. A room
 // that only features have joined has no view.
 //
-// We have *entered* the room once the edge has listed its members and any password is confirmed.
+// We have *entered* the room once the edge has listed its members.
 // `state` is `connecting` until then, alternates between `connected` and `reconnecting`, and ends
 // as `closed`. `leave()` does not change it until our last messages have been delivered.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -18,7 +17,6 @@ import type {
   RoomEventOf,
 } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import { hasPasswordProof } from '../../../protocol/core/room/key/credentials.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { HandleState } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
@@ -28,7 +26,6 @@ import { errorForEndReason } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { DeferredKeySession } from './deferred-key-session.ts'
 import type { Membership } from './key-session-types.ts'
-import { slowPasswordError, wrongPasswordError } from './password-errors.ts'
 import type { PasswordFilter } from './password-filter.ts'
 import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts'
 import { type LinkingClient, updateLinks } from './room-links.ts'
@@ -159,20 +156,20 @@ export class ActiveRoom {
     if (this.password === undefined) {
       void this.connection.start(hello)
     } else {
-      this.#startWithPassword().catch((error) => this.fail(error))
+      this.#startWithPassword().catch((error) => this.#fail(error))
     }
   }
 
   async #startWithPassword(): Promise<void> {
     const code = await loadCode(() => import('./password-filter.ts'))
 
-    // This adds our proof of the password to the connection's credentials, and sets its filter.
+    // This gives the connection the room's address, our proof of the password, and its filter.
     this.#passwordFilter = await code.protectRoom(this, this.#owner)
     await this.connection.start()
   }
 
   /** Gives up before we have entered the room. The callers of `waitUntilJoined` get the error. */
-  fail(error: unknown): void {
+  #fail(error: unknown): void {
     this.#entering.reject(error)
     this.#setState('closed')
     void this.leave()
@@ -222,14 +219,15 @@ export class ActiveRoom {
   #timeoutError(timeoutMs: number): WaypostError {
     const { disconnectCause, edge } = this.connection
 
-    // Deriving the password's key takes time, but a known failure of the socket explains more.
-    const isPreparingPassword = this.password !== undefined && this.#passwordFilter === undefined
-    if (isPreparingPassword && !disconnectCause) {
-      return slowPasswordError(this.name)
+    // We contact the edge only after deriving the password's key. If that left it less than half of
+    // the time, we blame the derivation, unless the socket is known to have failed.
+    const msSinceKey = this.#passwordFilter?.ageMs ?? 0
+    const wasKeyLate = this.password !== undefined && msSinceKey < timeoutMs / 2
+    if (wasKeyLate && !disconnectCause) {
+      return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
     }
 
-    const passwordError = this.#passwordFilter?.explainTimeout(timeoutMs)
-    return passwordError ?? errorForEndReason('unreachable', this.name, disconnectCause, edge)
+    return errorForEndReason('unreachable', this.name, disconnectCause, edge)
   }
 
   // ---- leaving ----------------------------------------------------------------------------------
@@ -298,11 +296,6 @@ export class ActiveRoom {
   }
 
   #onEntered({ isRejoin }: RoomEventOf<'entered'>): void {
-    const isFirstJoinWithoutPassword = !isRejoin && this.password === undefined
-    if (isFirstJoinWithoutPassword && isProtectedByPassword(this)) {
-      return this.fail(wrongPasswordError(this.name))
-    }
-
     const { links } = this.#owner
     links.refreshPaths()
     if (!isRejoin && this.#view !== undefined) {
@@ -358,16 +351,4 @@ export class ActiveRoom {
 
     this.#owner.rooms.markEnded(this)
   }
-}
-
-/**
- * A room counts as protected only if every member has a password, and at least one of them is
- * connected. Otherwise a single member could lock an open room. Features' rooms have no password.
- */
-function isProtectedByPassword({ name, members }: ActiveRoom): boolean {
-  return (
-    !isReservedName(name) &&
-    members.some(({ attendance }) => attendance === 'present') &&
-    members.every(({ credentials }) => hasPasswordProof(credentials))
-  )
 }

@@ -109,7 +109,7 @@ export class HostTracker {
         this.#connection.hostId = connectionId
         // The public type also has the fields that the application has declared for its users.
         const contact = toContact(elected) as Pick<RoomHost, keyof Contact>
-        this.#setHost({ ...contact, connectionId, isSelf, term })
+        this.#setHost({ ...contact, connectionId, isSelf, isServer: isServerUser(contact), term })
       }
     }
   }

@@ -10,7 +10,6 @@ import type { Fields, JoinOptions, Room } from '../api.ts'
 import { checkJoin } from '../base/check-join.ts'
 import { checkPresence } from '../base/presence.ts'
 import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
-import { wrongPasswordError } from './password-errors.ts'
 import { createRoomHandle } from './room-handle.ts'
 import type { RoomRegistry } from './room-registry.ts'
 import { RoomView, type ViewServices } from './room-view.ts'
@@ -43,8 +42,10 @@ export async function joinRoom(
   const existingView = client.rooms.views.get(name)
   const view = existingView ?? startJoining(client, name, presence, password)
   const { activeRoom } = view
+
+  // Links and features refer to a room by its name alone, so we can be in only one of each name.
   if (activeRoom.password !== password) {
-    throw wrongPasswordError(name)
+    throw new TypeError(`join: already in '${name}' with another password; close that room first`)
   }
 
   existingView?.updatePresence(presence)

@@ -11,7 +11,7 @@ import {
   type MemberAccess,
 } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, PeerState, RoomMember, RoomPeer, Via } from '../api.ts'
+import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
 import { isServerUser, toContact } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 
@@ -47,21 +47,12 @@ export class MemberList {
   // ---- listed members ---------------------------------------------------------------------------
 
   /** The value of `room.peers`. The array stays the same until one of them changes. */
-  get peers(): readonly RoomMember<Fields>[] {
-    this.#cachedPeers ??= this.#listedSnapshots().filter((peer) => !isServerUser(peer))
+  get peers(): readonly RoomPeer<Fields>[] {
+    this.#cachedPeers ??= [...this.#entries.values()]
+      .filter(({ isListed }) => isListed)
+      .map(({ snapshot }) => snapshot)
 
-    // Everyone but the server has joined with a token of the application, and so has its claims.
-    return this.#cachedPeers as readonly RoomMember<Fields>[]
-  }
-
-  /** The value of `room.servers`. */
-  get servers(): readonly RoomPeer<Fields>[] {
-    return this.#listedSnapshots().filter(isServerUser)
-  }
-
-  #listedSnapshots(): RoomPeer<Fields>[] {
-    const listed = [...this.#entries.values()].filter(({ isListed }) => isListed)
-    return listed.map(({ snapshot }) => snapshot)
+    return this.#cachedPeers
   }
 
   /** True if a listed member's path, user or rights differ from its snapshot. */
@@ -155,8 +146,9 @@ export class MemberList {
     const { connectionId } = member
     const via = this.#findVia(connectionId)
     const contact = toContact(member)
+    const marks = { isSelf: false, isServer: isServerUser(contact) }
 
-    return { ...contact, connectionId, isSelf: false, state, presence, via } as RoomPeer<Fields>
+    return { ...contact, ...marks, connectionId, state, presence, via } as RoomPeer<Fields>
   }
 
   #findVia(connectionId: string): Via | undefined {

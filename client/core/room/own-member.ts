@@ -8,7 +8,7 @@ import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type { Contact, Fields, HandleState, Room } from '../api.ts'
-import type { Endpoint } from '../base/endpoint.ts'
+import { type Endpoint, isServerUser } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { UpdateCounter } from './client-services.ts'
@@ -70,7 +70,8 @@ export class OwnMember {
       return last
     }
 
-    this.#snapshot = { id, userId, claims, connectionId, isSelf: true, state, presence } as Snapshot
+    const marks = { isSelf: true, isServer: isServerUser(access) }
+    this.#snapshot = { id, userId, claims, connectionId, ...marks, state, presence } as Snapshot
     return this.#snapshot
   }
 

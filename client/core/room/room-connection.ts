@@ -122,6 +122,11 @@ export class RoomConnection implements RoomRelay {
     this.#filter = filter
   }
 
+  /** Call this before `start`. The edge has a separate room for each tag. */
+  setPasswordTag(tag: string): void {
+    this.#socket.setPath(`${roomPath(this.name)}?tag=${tag}`)
+  }
+
   permitsLink(connectionId: string): boolean {
     return this.#filter?.permitsLink?.(connectionId) ?? true
   }

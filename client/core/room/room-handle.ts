@@ -19,7 +19,6 @@ export const ROOM_EVENTS = [
   'missed',
   'media',
   'mediaBlocked',
-  'server',
   'unapproved',
 ] as const
 
@@ -70,9 +69,6 @@ export function createRoomHandle(view: HandleView, client: HandleClient): Room<F
     },
     get everyone() {
       return [room.self, ...room.peers]
-    },
-    get servers() {
-      return unlessClosed(view.members.servers)
     },
     get unapproved() {
       return unlessClosed(view.unapproved)

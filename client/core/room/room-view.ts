@@ -15,7 +15,7 @@ import {
 } from '../../../protocol/core/room/membership/machine.ts'
 import type { Fields, HandleState, Room, RoomEvents, RoomHost, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { type Endpoint, isServerUser } from '../base/endpoint.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { SharedResource } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
@@ -345,11 +345,11 @@ export class RoomView implements ApplicationView {
       case 'join':
       case 'update':
         this.members.list(entry, effect.state, effect.presence as Fields)
-        return this.#emitMemberEvent(effect.kind, entry.snapshot)
+        return this.shared.emit(effect.kind, entry.snapshot)
 
       case 'leave':
         this.members.unlist(entry)
-        return this.#emitMemberEvent('leave', entry.snapshot)
+        return this.shared.emit('leave', entry.snapshot)
 
       case 'linkDrained':
         // The member has departed, and nothing more will arrive over its link.
@@ -364,11 +364,6 @@ export class RoomView implements ApplicationView {
       case 'sendPresence':
         return this.#sendPresence(entry, effect.as)
     }
-  }
-
-  /** The application's server can be a member too, but has an event of its own. */
-  #emitMemberEvent(change: 'join' | 'update' | 'leave', peer: RoomPeer<Fields>): void {
-    this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
   /** Calls `next` when a departed member's last frames have been decrypted, unless it is back. */

@@ -54,7 +54,8 @@ export interface Channels {}
  * do. `userId` is then a `string` for everyone in a room, and for a document's peers. Elsewhere it
  * stays optional, because a peer can reach you there before the edge has named its user.
  *
- * If your `Claims` have a required field, a room's `peers` and `self` then have `claims` too.
+ * If your `Claims` have a required field, a room's `self` then has `claims` too. Those of its
+ * `peers` stay optional, because your server is among them and has none.
  *
  * @example
  * declare module 'waypost' {

@@ -19,7 +19,6 @@ export const HINTS = {
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Check the network connection and the address of the edge.',
   'not-allowed': "Check the user's token, and the access settings of the edge.",
-  'wrong-password': 'Join with the same `password` as the other peers.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
   quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise the quota.',

@@ -32,8 +32,24 @@ export function isRoomName(text: string): boolean {
   )
 }
 
-export function roomObjectName(network: string, room: string): string {
-  return `${network}/${room}`
+/** A *password tag* is derived from a password, and stands for it in an address. */
+export const PASSWORD_TAG_PATTERN = '^[A-Za-z0-9_-]{22}$'
+
+/**
+ * Each password leads to a room of its own. Its tag follows a line break, a character that room
+ * names cannot contain, and is empty if there is no password.
+ */
+export function roomObjectName(network: string, room: string, passwordTag = ''): string {
+  return passwordTag === '' ? `${network}/${room}` : `${network}/${room}\n${passwordTag}`
+}
+
+/** Whoever sees a tag can test guesses of the password, so names are shown without it. */
+export function withoutPasswordTag(name: string): string {
+  return name.replace(/\n.*/, '')
+}
+
+export function hasPasswordTag(objectName: string): boolean {
+  return objectName.includes('\n')
 }
 
 /**

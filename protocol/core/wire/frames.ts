@@ -18,7 +18,6 @@ const joinStart = t.record({ version: t.u8, peer, session, hello: t.sized(t.rest
 const membership = t.record({
   logId: t.u48,
   position: t.u32,
-  audience: t.u48,
   term: t.u48,
   credentials: t.rest,
 })

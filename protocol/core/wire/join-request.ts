@@ -40,8 +40,6 @@ export interface Join {
     /** The room replays this log from after `position`. The id 0 asks for no replay. */
     readonly logId: number
     readonly position: number
-    /** A hash of the password, or 0. The room forwards broadcasts only between equal values. */
-    readonly audience: number
     /**
      * The highest `connectedAtMs` that the client has seen. Those times rank the members, so even a
      * room that has restarted must give out only higher ones.
@@ -74,7 +72,6 @@ export function writeJoin(
   if (membership !== undefined) {
     writeU48(membership.logId, membershipBytes)
     membershipBytes.u32(membership.position)
-    writeU48(membership.audience, membershipBytes)
     writeU48(membership.term, membershipBytes)
     membershipBytes.bytes(membership.credentials)
   }

@@ -74,14 +74,14 @@ it('a member that is refused while it reconnects is revoked at once', async () =
     await alice.next('reconnecting')
 
     const { logId, position } = bob.view
-    const membership = { logId, position, audience: 0, term: 0, credentials: new Uint8Array() }
+    const membership = { logId, position, term: 0, credentials: new Uint8Array() }
     await connect('refused', { ...join, membership }, { rooms: ['another'] })
     expect(await alice.next('left')).toMatchObject({ address, reason: 'revoked' })
   })
 })
 
 it('a stranger without a token wakes no room by claiming to reconnect', async () => {
-  const membership = { logId: 1, position: 1, audience: 0, term: 0, credentials: new Uint8Array() }
+  const membership = { logId: 1, position: 1, term: 0, credentials: new Uint8Array() }
   const join = { ...createJoinFrame(), membership }
   const getByName = vi.fn(() => ({ revoke: async () => {} }))
   const reconnectWith = (credentials: string) => {

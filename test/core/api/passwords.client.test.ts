@@ -7,6 +7,8 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { getLinks } from '../../../client/core/internals.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
+import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
+import { roomPasswordTag } from '../../../protocol/core/room/key/crypto/password-proofs.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -47,10 +49,30 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
   return inbox
 }
 
-/** Joins as a member that claims to have the password. */
-async function attack(room: string, credentials: Uint8Array = new Uint8Array(113)) {
-  const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials }
-  const member = await NodeMember.join(edge.url, room, { ...newJoin(), membership })
+/** The part of the room's address that stands for the password. The edge sees it. */
+async function tagOf(room: string): Promise<string> {
+  return roomPasswordTag(await roomPasswordKey(crypto.subtle, password, 'default', room))
+}
+
+/** Joins the protected room without its password, as a peer of the edge's operator could. */
+async function intrude(waypost: Waypost, name: string, credentials?: Uint8Array): Promise<Room> {
+  const tag = await tagOf(name)
+  const client = getClient(waypost)
+  const makeRoom = client.makeRoom.bind(client)
+  client.makeRoom = (_, options) => {
+    const room = makeRoom(name, credentials ? { credentials } : options)
+    room.connection.setPasswordTag(tag)
+    return room
+  }
+
+  return waypost.join(name, { presence: { name: 'Eve' } })
+}
+
+/** Joins the protected room as a member that claims to have the password. */
+async function attack(room: string, credentials: Uint8Array) {
+  const membership = { logId: 0, position: 0, term: 0, credentials }
+  const address = `${room}?tag=${await tagOf(room)}`
+  const member = await NodeMember.join(edge.url, address, { ...newJoin(), membership })
   attackers.push(member)
   await member.next('roster')
 
@@ -134,13 +156,8 @@ describe('room passwords', { timeout: 90_000 }, () => {
         await expect.poll(() => pings).toEqual(['ping'])
       }
 
-      // The thief has Eve's identity and her old credentials, but not the password. Its client
-      // stays in the room only if it sees a member that does not advertise a password.
-      await attack(name, new Uint8Array())
-      const thief = getClient(eve.waypost)
-      const makeRoom = thief.makeRoom.bind(thief)
-      thief.makeRoom = (room) => makeRoom(room, { credentials })
-      const thiefsRoom = await eve.waypost.join(name)
+      // The thief has Eve's identity and her old credentials, but not the password.
+      const thiefsRoom = await intrude(eve.waypost, name, credentials)
       const thiefsInbox = inboxOf(thiefsRoom)
       await expect.poll(() => ada.room.peers.map(({ id }) => id), SLOW).toEqual([eve.waypost.id])
 
@@ -165,17 +182,6 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await expect.poll(() => [inbox, pings], SLOW).toEqual([['hello'], ['before', 'after']])
   })
 
-  it('do not let an intruder keep new members out once it is the oldest member', async () => {
-    const name = newRoom()
-    const ada = await enter(name, 'Ada')
-    await attack(name)
-    const bob = await enter(name, 'Bob')
-    await ada.room.close()
-    await sees(bob.room, [])
-
-    await sees((await enter(name, 'Cy')).room, ['Bob'])
-  })
-
   it('do not blame the edge if join() times out while the key is being derived', async () => {
     const waypost = await openClient(edge.url)
     const derive = vi.spyOn(crypto.subtle, 'deriveBits').mockReturnValue(new Promise(() => {}))
@@ -186,16 +192,13 @@ describe('room passwords', { timeout: 90_000 }, () => {
     })
   })
 
-  it('prevent a peer that is linked through another room from sending or receiving the protected room’s messages', async () => {
+  it('prevent a peer that knows the room’s address, and is linked through another room, from sending or receiving the protected room’s messages', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [ada, eve] = clients as [Waypost, Waypost]
     const name = newRoom()
     const room = await ada.join(name, { password, presence: { name: 'Ada' } })
 
-    // Eve's client stays in the room only if it sees a member that does not advertise a password.
-    attackers.push(await NodeMember.join(edge.url, name))
-    await attackers.at(-1)!.next('roster')
-    const evesRoom = await eve.join(name, { presence: { name: 'Eve' } })
+    const evesRoom = await intrude(eve, name)
     const inboxes = [inboxOf(room), inboxOf(evesRoom)]
     expect(await codeOf(evesRoom.channel('chat').send('forged', { to: ada.id }))).toBe(
       'peer-unreachable',
@@ -229,7 +232,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
 
-  it('work in a large room with presence and broadcasts, and refuse a peer without the password', async () => {
+  it('work in a large room with presence and broadcasts', async () => {
     const name = newRoom()
     const names = [...'abcdefghijklmnopqrstuvwxyz'].slice(0, SMALL_ROOM_PEERS_MAX)
     const inboxes: unknown[][] = []
@@ -242,7 +245,6 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await sees(room, names)
     await room.channel('chat').send('all')
     await expect.poll(() => inboxes, SLOW).toEqual(names.map(() => ['all']))
-    expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
   })
 
   it('keep working after the edge restarts', async () => {
@@ -255,7 +257,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
       .toEqual(['connected', 'connected'])
     bob.room.updatePresence({ name: 'Bobby' })
     await sees(ada.room, ['Bobby'])
-    expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
+    expect((await (await openClient(edge.url)).join(name)).peers).toEqual([])
   })
 })
 
@@ -301,19 +303,6 @@ it('a meeting leaves its room only when neither the application nor another meet
 
   second.leave()
   expect([...getClient(ada).rooms.all].map(({ name }) => name)).toEqual([shared])
-})
-
-it("a member that claims a password cannot lock a feature's room", async () => {
-  const name = `waypost/test/${newRoom()}`
-  const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
-  getClient(eve)
-    .makeRoom(name, { credentials: new Uint8Array(113) })
-    .start()
-  await meet(getFeatureHost(eve, 'test'), name).wait()
-
-  const meeting = meet(getFeatureHost(ada, 'test'), name)
-  await meeting.wait()
-  expect(meeting.members.map(({ id }) => id)).toEqual([eve.id])
 })
 
 it('a message that arrives just before its sender appears in a room is delivered, unless it is large', async () => {

@@ -54,7 +54,8 @@ describe('the host', () => {
     const [first, second] = ada.host.isSelf ? [ada, bob] : [bob, ada]
     const { term } = first.host
     const { id, connectionId } = first.self
-    expect(second.host).toEqual({ id, connectionId, term, isSelf: false, presence: first.presence })
+    const marks = { isSelf: false, isServer: false }
+    expect(second.host).toEqual({ id, connectionId, term, ...marks, presence: first.presence })
 
     first.channel('questions').on('message', () => first.self.presence.name)
     const answer = await second.channel('questions').request('who?', { to: second.host })

@@ -3,21 +3,22 @@
 
 import { expect, it } from 'vitest'
 import {
-  deriveAudience,
   linkProof,
   passwordProof,
+  roomPasswordTag,
 } from '../../../protocol/core/room/key/crypto/password-proofs.ts'
 import { hex } from '../crypto/golden.ts'
 import { party } from './parties.ts'
 
-it('has the golden proofs and audience', async () => {
+it('has the golden proofs and password tag', async () => {
   const key = new Uint8Array(32).fill(9)
   const [ada, bob] = await Promise.all([party(1), party(2)])
+  const tag = roomPasswordTag(key)
 
   expect({
     credentials: hex(passwordProof(key, ada)),
     link: hex(linkProof(key, ada, bob)),
-    audience: deriveAudience(key),
+    audience: Buffer.from(tag, 'base64url').readUIntBE(0, 6), // The tag's first bytes.
   }).toMatchInlineSnapshot(`
     {
       "audience": 39084861615126,
@@ -25,4 +26,5 @@ it('has the golden proofs and audience', async () => {
       "link": "02fc4d74ea78d2791d4d6e0bdf81fe5b10fd77d2dadd724f144c30c62472dca2",
     }
   `)
+  expect(tag).toBe('I4wnSuwWuAau5iPDVbRaUg')
 })

@@ -190,7 +190,7 @@ describe('hibernation', () => {
     await alice.next('appended')
     await evictDurableObject(roomObject(room))
 
-    const membership = { logId, position, audience: 0, term: 0, credentials: new Uint8Array() }
+    const membership = { logId, position, term: 0, credentials: new Uint8Array() }
     const dave = await RoomSocket.join(room)
     await dave.welcomed()
     alice.close()

@@ -64,7 +64,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     session: exactly(16),
     hello: bytes,
     membership: fc.record(
-      { logId: u48, position: u32, audience: u48, term: u48, credentials: bytes },
+      { logId: u48, position: u32, term: u48, credentials: bytes },
       { noNullPrototype: true },
     ),
     metadata: bytes,

@@ -211,13 +211,12 @@ export async function server(backend: Backend): Promise<void> {
 type Role = 'teacher' | 'student'
 
 export function useClaimsOfMembers(room: Room, notes: SharedDocument): void {
-  expectTypeOf(room.everyone.map(({ claims }) => claims.role)).toEqualTypeOf<Role[]>()
-  room.on('update', (peer) => expectTypeOf(peer.claims.role).toEqualTypeOf<Role>())
-  expectTypeOf(usePeers(room, ({ claims }) => claims.role)).toEqualTypeOf<Role[]>()
-  expectTypeOf([...usePeople(room).values()].map((p) => p.claims.role)).toEqualTypeOf<Role[]>()
+  expectTypeOf(room.self.claims.role).toEqualTypeOf<Role>()
 
-  // The server has no claims, and it can send to a room. Only a room's document shows claims.
-  expectTypeOf(room.servers.map(({ claims }) => claims)).items.toBeNullable()
+  // The server has no claims, and can be one of the peers. Only a room's document shows claims.
+  room.on('update', (peer) => expectTypeOf(peer.claims?.role).toEqualTypeOf<Role | undefined>())
+  expectTypeOf(usePeers(room, ({ claims }) => claims)).items.toBeNullable()
+  expectTypeOf([...usePeople(room).values()].map(({ isServer }) => isServer)).items.toBeBoolean()
   room.channel('chat').on('message', (_, { from }) => expectTypeOf(from.claims).toBeNullable())
   expectTypeOf(usePeers(notes, ({ claims }) => claims)).items.toBeNullable()
 }

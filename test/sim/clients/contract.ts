@@ -292,10 +292,7 @@ export class Contract implements Observer {
 
         const pages =
           plan.password === undefined ? [page] : [...this.clients.values()].map((each) => each.page)
-        if (
-          join.error.code === 'wrong-password' ||
-          !this.#faults.affected(pages, join.settledAtMs - PROGRESS_MS, join.settledAtMs)
-        ) {
+        if (!this.#faults.affected(pages, join.settledAtMs - PROGRESS_MS, join.settledAtMs)) {
           this.#stage.violation(
             'needless failure',
             `${join.what} of ${page.name} rejected with ${join.error.message}`,

@@ -84,20 +84,6 @@ it('a client that loses its first welcome is told that it has missed messages', 
   expect(bob.events).toEqual(['missed'])
 })
 
-it('a reconnecting member with a password does not lock an empty room', async () => {
-  const { join, wait } = scene()
-  const eve = join('eve', { password: 'locked' })
-  await wait(2_000)
-  expect(eve.room?.state).toBe('connected')
-  eve.page.refusedUntilMs = Number.POSITIVE_INFINITY
-  eve.page.breakConnections(BOTH_SIDES)
-  await wait(1_000)
-
-  const ada = join('ada')
-  await wait(5_000)
-  expect([ada.events, ada.room?.state]).toEqual([[], 'connected'])
-})
-
 it('a member that returns late after a restart gets the message of one that has left', async () => {
   const { world, edge, join, wait } = scene()
   const [ada, bob] = [join('ada'), join('bob')]

@@ -4,7 +4,7 @@
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import { PASSWORD_TAG_PATTERN, roomObjectName } from '../../../protocol/core/base/names.ts'
 import { encodeOrigin, GROUP_PREFIX, toGridCell } from '../../../protocol/core/room/origin.ts'
 import {
   JOIN_HEADER,
@@ -23,7 +23,13 @@ const UNKNOWN_PROVIDER = 0
 const path = {
   room: s.described('The name of the room, which can be any single line of text', s.roomName),
 }
-const query = { network: s.networkName }
+const query = {
+  network: s.networkName,
+  tag: s.described(
+    'Derived from the password, if the room has one',
+    s.text({ pattern: PASSWORD_TAG_PATTERN }),
+  ),
+}
 
 export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   summary: 'Join a room over a WebSocket',
@@ -102,6 +108,6 @@ async function hashProvider(c: EdgeContext, asn: number): Promise<number> {
  */
 function getRoom(c: EdgeContext): RoomStub {
   const locationHint = c.get('settings').ROOM_REGION
-  const name = roomObjectName(c.get('network'), c.req.param('room') ?? '')
+  const name = roomObjectName(c.get('network'), c.req.param('room') ?? '', c.req.query('tag'))
   return c.env.ROOMS.getByName(name, locationHint === '' ? undefined : { locationHint })
 }

@@ -6,6 +6,8 @@
 // the sender opens another one with the same offer, and the receiver answers with the number of
 // bytes that it has.
 
+import { inertType, safeFileName } from '../../../../protocol/core/base/file-labels.ts'
+
 /** The reset code with which a receiver declines a file. */
 export const DECLINED = 1
 /** Files are hashed, and stored while they are incomplete, in parts of this size. */
@@ -29,7 +31,7 @@ export interface FileOffer {
   readonly isResumed: boolean
 }
 
-/** Throws a RangeError if the value is not an offer. Removes any directory from the file's name. */
+/** Throws a RangeError if the value is not an offer. The name and the type are made harmless. */
 export function parseOffer(value: unknown): FileOffer {
   const offer = (value ?? {}) as FileOffer
   const { name, type, size, hash, call } = offer
@@ -39,7 +41,8 @@ export function parseOffer(value: unknown): FileOffer {
     throw new RangeError('the header does not describe a file')
   }
 
-  return { ...offer, name: name.replace(/^.*[\\/]/s, '') }
+  const withoutDirectory = name.replace(/^.*[\\/]/s, '')
+  return { ...offer, name: safeFileName(withoutDirectory), type: inertType(type) }
 }
 
 /** True for a whole number from 0 to `max`. */

@@ -73,12 +73,8 @@ export type RoomClientInput =
    * `token`. The frame is dropped if we are not in the room, or lose the socket before it is sent.
    */
   | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
-  /**
-   * Sets our credentials and our `audience`, a hash of our password. The room forwards our frames
-   * only to members with the same audience. This must precede the socket's `start` input, because
-   * both are fixed until we leave.
-   */
-  | { readonly kind: 'setCredentials'; readonly credentials: Uint8Array; readonly audience: number }
+  /** This must precede the socket's `start` input, because credentials are fixed until we leave. */
+  | { readonly kind: 'setCredentials'; readonly credentials: Uint8Array }
   /** Replaces our metadata in the roster. */
   | { readonly kind: 'setMetadata'; readonly metadata: Uint8Array }
   /**

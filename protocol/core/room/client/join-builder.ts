@@ -20,8 +20,6 @@ export class JoinBuilder {
   readonly #config: RoomClientConfig
   #metadata: Uint8Array
   #credentials: Uint8Array
-  /** A hash of our password, or 0 without one. The room forwards only between equal values. */
-  #audience = 0
   #metadataInLastJoin: Uint8Array
   #interruptedJoins = 0
   /**
@@ -65,7 +63,6 @@ export class JoinBuilder {
       membership: {
         logId: wantsReplay ? log.id : NO_LOG,
         position: log.position,
-        audience: this.#audience,
         term: this.#latestConnectedAtMs,
         credentials: this.#credentials,
       },
@@ -77,9 +74,8 @@ export class JoinBuilder {
     this.#metadata = metadata
   }
 
-  setCredentials(credentials: Uint8Array, audience: number): void {
+  setCredentials(credentials: Uint8Array): void {
     this.#credentials = credentials
-    this.#audience = audience
   }
 
   onInterrupted(): void {

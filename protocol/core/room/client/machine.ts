@@ -206,7 +206,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return
 
       case 'setCredentials':
-        return this.#joinBuilder.setCredentials(input.credentials, input.audience)
+        return this.#joinBuilder.setCredentials(input.credentials)
 
       case 'setMetadata':
         this.#joinBuilder.setMetadata(input.metadata)

@@ -41,11 +41,6 @@ export function readPasswordProof(credentials: Uint8Array): Uint8Array {
   return credentials.subarray(PROOF_OFFSET)
 }
 
-/** True if the member claims to have a password. Only those who know it can check the claim. */
-export function hasPasswordProof(credentials: Uint8Array): boolean {
-  return credentials.length > PROOF_OFFSET
-}
-
 /**
  * Returns the bytes that identify one membership of an endpoint, from its join to its leave. The
  * README calls them `stay`. Both the member hash and the password proof cover them.

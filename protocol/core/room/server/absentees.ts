@@ -6,9 +6,6 @@
 // - *Awaited* members were in the room before it restarted, according to a *witness*: a member that
 //   has already returned. When they return too, they may replay the log entries that they missed.
 //   They are kept only in memory, so they lose that right if the room hibernates.
-//
-// An *audience* is the set of members with the same password. A witness vouches only for endpoints
-// of its own audience.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -33,8 +30,6 @@ interface FormerMember extends AbsentEndpoint {
 
 interface AwaitedMember extends AbsentEndpoint {
   readonly kind: 'awaited'
-  /** The audience of the witnesses that await it. */
-  readonly audience: number
   /** The first position of the log that it may replay if it joins. */
   replayFrom: number
 }
@@ -59,16 +54,12 @@ export class Absentees {
    * witness that awaits it. Returns undefined if nobody awaits it.
    */
   witnessJoinPosition(member: ConnectedMember): number | undefined {
-    const absentee = this.#find(member, member.audience)
+    const absentee = this.#find(member)
     return absentee?.kind === 'awaited' ? absentee.replayFrom : undefined
   }
 
-  /** Finds the endpoint among the former members, and among those that this audience awaits. */
-  #find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
-    return this.ofPeer(peer).find((absentee) => {
-      const isCandidate = absentee.kind === 'former' || absentee.audience === audience
-      return isCandidate && equalBytes(absentee.session, session)
-    })
+  #find({ peer, session }: Endpoint): Absentee | undefined {
+    return this.ofPeer(peer).find((absentee) => equalBytes(absentee.session, session))
   }
 
   /**
@@ -95,13 +86,13 @@ export class Absentees {
   }
 
   /**
-   * Records that a witness awaits an endpoint. When that endpoint joins with the same password, it
+   * Records that a witness awaits an endpoint. When that endpoint joins, it
    * may replay the log from the witness's join on, which reveals nothing that the witness could not
    * pass on itself. Returns true if this has added an absentee, and false if the endpoint was
    * already one or the witness has named too many.
    */
   addAwaited(endpoint: Endpoint, witness: ConnectedMember, nowMs: number): boolean {
-    const known = this.#find(endpoint, witness.audience)
+    const known = this.#find(endpoint)
     if (known !== undefined) {
       // Of several witnesses, the one that joined first allows the longest replay.
       if (known.kind === 'awaited') {
@@ -123,7 +114,6 @@ export class Absentees {
       accessFrame: NO_BYTES,
       untilMs: nowMs + RECONNECT_GRACE_MS + FORMER_HOLDER_MS,
       replayFrom: witness.joinPosition,
-      audience: witness.audience,
     }
 
     this.#byPeer.set(toBase64url(endpoint.peer), [...this.ofPeer(endpoint.peer), awaited])

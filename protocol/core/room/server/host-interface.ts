@@ -99,8 +99,6 @@ export type RoomEffect =
       readonly except: ConnectedMember | undefined
       readonly frame: Uint8Array
       readonly lossy: boolean
-      /** Restricts the recipients to the members for which this returns true. */
-      readonly only?: (member: ConnectedMember) => boolean
     }
   /** Remove the member's socket. With a `code`, send a refusal and close the socket. */
   | ({

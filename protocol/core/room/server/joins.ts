@@ -128,8 +128,7 @@ export class Joins {
       metadata: join.metadata.slice(),
     }
 
-    // The audience is a hash of the member's password, and decides whose broadcasts it gets.
-    const member = newMember(entry, nowMs, join.membership?.audience)
+    const member = newMember(entry, nowMs)
     this.#state.addConnected(member)
 
     // The log omits the metadata, because its readers find the current value in the roster. It
@@ -147,7 +146,7 @@ export class Joins {
   #readmit(record: ReconnectingMember, join: JoinFrame): void {
     const { nowMs } = this.#context
     const connectedAtMs = this.#issueConnectedAtMs(join)
-    const member = newMember({ ...record.member, connectedAtMs }, nowMs, record.audience)
+    const member = newMember({ ...record.member, connectedAtMs }, nowMs)
 
     this.#state.removeReconnecting(record)
     this.#state.addConnected(member)

@@ -77,7 +77,6 @@ export class Leaves {
         metadata,
       },
       untilMs,
-      audience: member.audience,
       ipHash,
       isLeaseExpired: notice.code === 'lease-ended',
       accessFrame,

@@ -47,8 +47,6 @@ export interface RoomLogEntry {
   /** The number by which frames refer to the member that sent it. */
   readonly sender: number
   readonly appendId: number
-  /** A hash of the sender's password. Members with another password are not sent the content. */
-  readonly audience: number
 
   // Only for the room's own entries:
   readonly accessFrame: Uint8Array
@@ -62,7 +60,6 @@ export const STORED_ENTRY_FIELDS = {
   sender: t.u32,
   appendId: t.u32,
   owner: t.sized(t.text, t.u8),
-  audience: t.u48,
   endpointBytes: t.sized(t.rest, t.u8),
   accessFrame: t.sized(t.rest),
   frame: t.sized(t.rest),
@@ -73,7 +70,6 @@ const ROOM_DEFAULTS = {
   sender: 0xffff_ffff,
   owner: '',
   appendId: 0,
-  audience: 0,
   endpointBytes: NO_BYTES,
   accessFrame: NO_BYTES,
 }
@@ -86,8 +82,8 @@ export function createEntry(entry: NewEntry, position: number, atMs: number): Ro
 
   switch (entry.kind) {
     case 'append': {
-      const { address, peer, audience } = entry.from
-      return { ...base, sender: address, owner: ownerKey(peer), audience, appendId: entry.appendId }
+      const { address, peer } = entry.from
+      return { ...base, sender: address, owner: ownerKey(peer), appendId: entry.appendId }
     }
 
     case 'join':

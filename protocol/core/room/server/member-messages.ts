@@ -4,11 +4,9 @@
 // Each socket has a limit on bytes, and one on *tokens*, which price a message by the work that it
 // causes. A third limit counts the refusals, and ends the socket of a client that ignores them.
 //
-// An *address* is the number by which frames refer to a member. An *audience* is the set of members
-// with the same password, and only they receive each other's payloads.
+// An *address* is the number by which frames refer to a member.
 
 import { take } from '../../base/token-bucket.ts'
-import { NO_BYTES } from '../../base/units.ts'
 import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
 import {
   ADDRESS_AT,
@@ -221,26 +219,12 @@ export class MemberMessages {
     }
 
     // The entry is preferably saved in the sender's socket attachment, which is written anyway.
-    const { address, audience } = from
+    const { address } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })
     state.append({ kind: 'append', frame, from, appendId }, this.#nowMs, { savedWith: from })
 
-    this.#sendToAudience(from, frame, { lossy: false })
-
-    // Members with another password get only the position, so that they see no gap.
-    const hasOtherPassword = (member: ConnectedMember) => member.audience !== audience
-    if (this.#room.connected.all().some(hasOtherPassword)) {
-      const empty = encode({ kind: 'logged', position, address, payload: NO_BYTES })
-      this.#room.emit({
-        kind: 'sendAll',
-        except: from,
-        frame: empty,
-        lossy: false,
-        only: hasOtherPassword,
-      })
-    }
-
+    this.#sendToOthers(from, frame, { lossy: false })
     this.#send(from, { kind: 'appended', position, token: appendId })
   }
 
@@ -267,7 +251,7 @@ export class MemberMessages {
     }
 
     writeAddress(bytes, from.address)
-    this.#sendToAudience(from, bytes, { lossy: true })
+    this.#sendToOthers(from, bytes, { lossy: true })
   }
 
   #updateMetadata(from: ConnectedMember, metadata: Uint8Array): void {
@@ -279,12 +263,11 @@ export class MemberMessages {
     this.#room.emit({ kind: 'save', member: from })
 
     const frame = encode({ kind: 'metadata', address: from.address, metadata: from.metadata })
-    this.#sendToAudience(from, frame, { lossy: false })
+    this.#sendToOthers(from, frame, { lossy: false })
   }
 
-  #sendToAudience(from: ConnectedMember, frame: Uint8Array, { lossy }: { lossy: boolean }): void {
-    const only = (member: ConnectedMember) => member.audience === from.audience
-    this.#room.emit({ kind: 'sendAll', except: from, frame, lossy, only })
+  #sendToOthers(from: ConnectedMember, frame: Uint8Array, { lossy }: { lossy: boolean }): void {
+    this.#room.emit({ kind: 'sendAll', except: from, frame, lossy })
   }
 
   #reportUndeliverable(from: ConnectedMember, address: number, reason: UndeliverableReason): void {

@@ -31,16 +31,8 @@ export interface RoomCounters {
   readonly reconnectingCount: number
 }
 
-/** The `audience` of the members that have no password. */
-const NO_PASSWORD = 0
-
 /** The room's state machine changes these fields in place, and then has the record saved. */
 export interface ConnectedMember extends RosterMember {
-  /**
-   * A hash of the member's password. Its broadcasts and its metadata go only to members with the
-   * same value. The room never reveals it.
-   */
-  readonly audience: number
   /**
    * About when the current socket joined, but adjusted to be unique and increasing. Clients see
    * this value, and choose the member with the lowest one as their host.
@@ -81,11 +73,9 @@ export interface ConnectedMember extends RosterMember {
 export function newMember(
   entry: RosterMember,
   nowMs: number,
-  audience = NO_PASSWORD,
 ): ConnectedMember {
   return {
     ...entry,
-    audience,
     joinedAtMs: nowMs,
     activeAtMs: 0,
     probedAtMs: 0,
@@ -116,14 +106,13 @@ export function hasSentOnSocket({ activeAtMs, joinedAtMs }: ConnectedMember): bo
   return activeAtMs >= joinedAtMs
 }
 
-export const RECORD_VERSION = 7
+export const RECORD_VERSION = 8
 
 const FLOAT_BYTES = 8
 
 /** These fields, and then the room's counters, are stored as 64-bit floats. */
 const NUMBER_FIELDS = [
   'address',
-  'audience',
   'joinPosition',
   'connectedAtMs',
   'joinedAtMs',

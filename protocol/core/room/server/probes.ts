@@ -21,7 +21,7 @@ interface ProbeContext {
   emit(effect: RoomEffect): void
 }
 
-/** Does nothing if the requester may not send, or has another password. */
+/** Does nothing if the requester may not send. */
 export function probe(
   context: ProbeContext,
   member: ConnectedMember,
@@ -29,7 +29,7 @@ export function probe(
   probesByPeer: PeerBuckets,
 ): void {
   const { directory, nowMs, emit } = context
-  if (member.audience !== requester.audience || !directory.maySend(requester)) {
+  if (!directory.maySend(requester)) {
     return
   }
 

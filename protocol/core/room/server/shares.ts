@@ -18,8 +18,6 @@ export interface ReconnectingMember {
   readonly kind: 'reconnecting'
   readonly member: RosterMember
   readonly untilMs: number
-  /** A number that is equal for members who have joined with the same password. */
-  readonly audience: number
   /** The hash of its IP address, for the limit on members per address. Empty if there is none. */
   readonly ipHash: string
   /** True if the socket was closed because its permission to be here had ended. */
@@ -35,7 +33,6 @@ const RECORD = t.union({
   reconnecting: {
     member: rosterMember,
     untilMs: t.u48,
-    audience: t.u48,
     ipHash: t.sized(t.text, t.u8),
     isLeaseExpired: t.flag,
     accessFrame: t.sized(t.rest),

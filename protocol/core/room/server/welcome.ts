@@ -5,7 +5,6 @@
 // The rights of the connected members are kept with their sockets, so the Durable Object sends
 // those itself. Each restart of the room begins a new log with a higher id.
 
-import { NO_BYTES } from '../../base/units.ts'
 import { FRAME, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import type { RoomConfig } from './config.ts'
@@ -142,12 +141,6 @@ function replayFrames(entry: RoomLogEntry, member: ConnectedMember): Uint8Array[
   const isOwnFrame = sender === member.address && position > member.joinPosition
   if (isOwnFrame) {
     return [encode({ kind: 'appended', position, token: appendId })]
-  }
-
-  // A member with another password gets only the position, so that it sees no gap.
-  const hasOtherPassword = entry.audience !== member.audience
-  if (hasOtherPassword) {
-    return [encode({ kind: 'logged', position, address: sender, payload: NO_BYTES })]
   }
 
   return [frame]

@@ -227,27 +227,6 @@ describe('all connections of a peer', () => {
   })
 })
 
-it('members with different passwords get nothing of each other’s frames', () => {
-  const room = new Room()
-  const alice = new Person('alice').joins(room, { membership: { audience: 7 } })
-  const bob = new Person('bob').joins(room, { membership: { audience: 7 } })
-  const eve = new Person('eve').joins(room)
-  eve.broadcasts('noise')
-  expect(bob.takeFrames('broadcast')).toEqual([])
-  eve.describes('noise')
-  expect(bob.takeFrames('metadata')).toEqual([])
-
-  alice.appends('secret')
-  eve.appends('noise')
-  expect([textsOf(bob), textsOf(eve)]).toEqual([['secret', ''], ['']])
-
-  bob.breaks()
-  room.host.evict()
-  const replayTo = (person: Person) =>
-    textsOf(person.resumes(room, { membership: { position: 0 } }))
-  expect([replayTo(bob), replayTo(eve)]).toEqual([['secret', ''], ['']])
-})
-
 it('a member without the right to send can append only a few epoch records', () => {
   const { room, alice, bob } = meeting()
   vi.spyOn(room.host, 'maySend').mockReturnValue(false)
@@ -396,17 +375,6 @@ describe('a hostile witness', () => {
     alice.resumes(room).awaits(bob).appends('meanwhile')
     expect(checksIn(room)).toBe(1)
     expect(textsOf(bob.resumes(room))).toEqual(['meanwhile'])
-  })
-
-  it('neither unlocks nor blocks the replay of another audience', () => {
-    const { room, alice, bob, carol } = meeting()
-    const withPassword = { membership: { audience: 7 } }
-    room.crashes()
-    new Person('eve').joins(room).awaits(bob, carol)
-    alice.resumes(room, withPassword).awaits(bob).appends('secret')
-
-    expect(textsOf(carol.resumes(room, withPassword))).toEqual([])
-    expect(textsOf(bob.resumes(room, withPassword))).toEqual(['secret'])
   })
 })
 

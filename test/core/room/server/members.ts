@@ -266,7 +266,6 @@ export class Person {
       membership: {
         logId,
         position: view.position,
-        audience: 0,
         term,
         credentials,
         ...options.membership,

@@ -95,15 +95,6 @@ it('allows time to read what an attacker has sent ahead of the probe', () => {
   expect(isHostHereAfter(100)).toBe(false)
 })
 
-it('ignores a probe from a member with another password', () => {
-  const { room, host, probe, isHostHereAfter } = startGame()
-
-  probe(new Person('stranger').joins(room, { membership: { audience: 7 } }))
-
-  expect(pingDelays(host)).toEqual([])
-  expect(isHostHereAfter(2 * PROBE_TIMEOUT_MS)).toBe(true)
-})
-
 it('ignores a probe from a member without the right to send', () => {
   const { room, host, probe, isHostHereAfter } = startGame()
   vi.spyOn(room.host, 'maySend').mockReturnValue(false)

@@ -1,13 +1,14 @@
 // What the members of a room with a password derive from it. `passwordKey` is the result of
 // stretching the password, and is specific to the room.
 
+import { toBase64url } from '../../../base/encoding.ts'
 import { type EndpointCredentials, membershipBytes } from '../credentials.ts'
 import { label, mac } from './schedule.ts'
 
 const PASSWORD_LABEL = label('password proof')
 const LINK_LABEL = label('link proof')
 const AUDIENCE_LABEL = label('audience')
-const AUDIENCE_BYTES = 6
+const TAG_BYTES = 16
 
 /** Proves that a member knows the password. The member presents it when it joins. */
 export function passwordProof(passwordKey: Uint8Array, member: EndpointCredentials): Uint8Array {
@@ -28,10 +29,9 @@ export function linkProof(
 }
 
 /**
- * Derives the *audience* number, by which the edge groups the members that share a password. The
- * edge never reveals it, so other members cannot use it to test guesses of the password offline.
+ * Derives the tag that stands for the password in the room's address. The edge sees it, but can
+ * compute neither the key nor a proof from it.
  */
-export function deriveAudience(passwordKey: Uint8Array): number {
-  const bytes = mac(passwordKey, AUDIENCE_LABEL).subarray(0, AUDIENCE_BYTES)
-  return bytes.reduce((number, byte) => 256 * number + byte, 0)
+export function roomPasswordTag(passwordKey: Uint8Array): string {
+  return toBase64url(mac(passwordKey, AUDIENCE_LABEL).subarray(0, TAG_BYTES))
 }
