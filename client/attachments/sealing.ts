@@ -3,14 +3,11 @@
 
 import { ChunkCipher, END_OF_CHAIN } from '../../protocol/attachments/crypto/chunks.ts'
 import { chunkCount } from '../../protocol/attachments/layout.ts'
-import {
-  ATTACHMENT_ID_BYTES,
-  CHUNK_BYTES,
-} from '../../protocol/attachments/limits.ts'
-import { LABEL_LENGTH_MAX } from '../../protocol/core/base/file-labels.ts'
+import { ATTACHMENT_ID_BYTES, CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { LABEL_LENGTH_MAX } from '../../protocol/core/base/file-labels.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Attachment } from './api.ts'
 

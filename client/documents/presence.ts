@@ -17,8 +17,7 @@ import {
   type RoomPeer,
   type RoomSelf,
 } from '../core/index.ts'
-import { isServerUser } from '../core/internals.ts'
-import { mergePresence } from '../core/internals.ts'
+import { isServerUser, mergePresence } from '../core/internals.ts'
 
 export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 
@@ -78,7 +77,12 @@ export class DocumentPresence {
 
   /** Says who this client is, which makes it visible to the others. */
   identify(self: Omit<RoomSelf<Presence>, 'isSelf' | 'isServer' | 'presence'>): void {
-    this.#self = { ...self, isSelf: true, isServer: isServerUser(self), presence: this.#ownPresence }
+    this.#self = {
+      ...self,
+      isSelf: true,
+      isServer: isServerUser(self),
+      presence: this.#ownPresence,
+    }
     this.events.emit('presence', this.#ownPresence)
   }
 

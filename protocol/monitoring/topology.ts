@@ -88,7 +88,12 @@ export function buildTopology(readRooms: () => Iterable<ReportedRoom>, peersMax:
     }
 
     const roomId = rooms.length
-    rooms.push({ id: roomId, name: withoutPasswordTag(name), members: detail.size, region: commonRegion(members) })
+    rooms.push({
+      id: roomId,
+      name: withoutPasswordTag(name),
+      members: detail.size,
+      region: commonRegion(members),
+    })
 
     for (const member of members) {
       const peer = peers.get(member.id)

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
 import { getApplicationRoom } from '../../client/core/host/room-access.ts'
 import { cheapenPasswords } from '../support/cheap-passwords.ts'
-import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
 cheapenPasswords()

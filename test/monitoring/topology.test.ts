@@ -47,6 +47,12 @@ describe('topology', () => {
     expect(truncated).toBe(false)
   })
 
+  it("does not show the tag of a room's password", () => {
+    const rooms = [{ room: `lobby\n${'t'.repeat(22)}`, members: [1] }]
+    expect(topology(rooms, 10).rooms).toMatchObject([{ name: 'lobby' }])
+    expect(findPeer(rooms.map(summaryOf), id(1), 0).rooms).toMatchObject([{ name: 'lobby' }])
+  })
+
   it('limits the number of peers, always samples the same ones, and lists only links between them', () => {
     const numbers = fc.uniqueArray(fc.nat(500), { minLength: 1, maxLength: 60 })
     fc.assert(

@@ -93,8 +93,8 @@ async function say(page: Page, text: string): Promise<void> {
   await page.keyboard.press('Enter')
 }
 
-async function roomOf(name: string, password?: string, url = edge.url) {
-  const room = await (await openClient(url)).join(newRoom(), { presence: { name }, password })
+async function roomOf(name: string, url = edge.url) {
+  const room = await (await openClient(url)).join(newRoom(), { presence: { name } })
   const received: unknown[] = []
   room.channel('chat').on('message', (text) => void received.push(text))
   const sees = (...names: string[]) =>
@@ -144,7 +144,7 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
   it('shows an outage, delivers the messages of both sides afterwards, and reports a failed one', async () => {
     // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and
     // fail over to it.
-    const bob = await roomOf('Bob', undefined, proxy.url)
+    const bob = await roomOf('Bob', proxy.url)
     const page = await mount(bob.room.name)
     await Promise.all([bob.sees('Ada'), shows(page, 'li', 'Bob (connected)')])
     proxy.refuse()

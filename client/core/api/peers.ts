@@ -59,8 +59,8 @@ export interface Peer<Presence extends object = DeclaredPresence> extends PeerCo
   readonly isSelf: boolean
   /**
    * True for your server, which joins a room for about a second to deliver `backend.send()`. It has
-   * no `claims` and never becomes the host. It can read the room like any peer, and the edge decides
-   * who has this mark, so keep such a peer in any list that tells users who can read along.
+   * no `claims` and never becomes the host. It can read the room like any peer, and the edge
+   * decides who has this mark, so keep such a peer in any list that tells users who can read along.
    */
   readonly isServer: boolean
   /**

@@ -115,9 +115,9 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly presence?: InitialPresence<Presence>
   /**
    * Keeps out everyone who does not know it, including the edge. The same name with another
-   * password, or with none, is another room, so a wrong password opens an empty one. A client can be
-   * in only one of them at a time. Generate it with `crypto.randomUUID()`, because the edge can test
-   * guesses offline.
+   * password, or with none, is another room, so a wrong password opens an empty one. A client can
+   * be in only one of them at a time. Generate it with `crypto.randomUUID()`, because the edge can
+   * test guesses offline.
    */
   readonly password?: string | undefined
 }

@@ -54,8 +54,9 @@ export interface IncomingFile {
   /** The name that the sender gave the file, without directories or control characters. */
   readonly name: string
   /**
-   * The file's MIME type, if it is that of a raster image, audio, video, PDF or plain text. Any other
-   * becomes `application/octet-stream`, so that the file cannot run scripts from an object URL.
+   * The file's MIME type, if it is that of a raster image, audio, video, PDF or plain text. Any
+   * other becomes `application/octet-stream`, so that the file cannot run scripts from an object
+   * URL.
    */
   readonly type: string
   /** The file's size in bytes. */

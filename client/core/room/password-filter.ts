@@ -295,7 +295,11 @@ export class PasswordFilter implements EventFilter {
     connection.dispatch({ kind: 'signal', to: member.connectionId, payload })
   }
 
-  #encodeSignal(signal: ProofSignal, from: EndpointCredentials, to: EndpointCredentials): Uint8Array {
+  #encodeSignal(
+    signal: ProofSignal,
+    from: EndpointCredentials,
+    to: EndpointCredentials,
+  ): Uint8Array {
     return concat([Uint8Array.of(PROOF_SIGNAL[signal]), linkProof(this.#key, from, to)])
   }
 }

@@ -345,11 +345,13 @@ export class RoomView implements ApplicationView {
       case 'join':
       case 'update':
         this.members.list(entry, effect.state, effect.presence as Fields)
-        return this.shared.emit(effect.kind, entry.snapshot)
+        this.shared.emit(effect.kind, entry.snapshot)
+        return
 
       case 'leave':
         this.members.unlist(entry)
-        return this.shared.emit('leave', entry.snapshot)
+        this.shared.emit('leave', entry.snapshot)
+        return
 
       case 'linkDrained':
         // The member has departed, and nothing more will arrive over its link.

@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
-import { getLinks } from '../../../client/core/internals.ts'
+import { getLinks, requireSubtle } from '../../../client/core/internals.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import { roomPasswordTag } from '../../../protocol/core/room/key/crypto/password-proofs.ts'
@@ -51,7 +51,8 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 
 /** The part of the room's address that stands for the password. The edge sees it. */
 async function tagOf(room: string): Promise<string> {
-  return roomPasswordTag(await roomPasswordKey(crypto.subtle, password, 'default', room))
+  const subtle = requireSubtle('room passwords')
+  return roomPasswordTag(await roomPasswordKey(subtle, password, 'default', room))
 }
 
 /** Joins the protected room without its password, as a peer of the edge's operator could. */

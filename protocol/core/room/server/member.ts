@@ -70,10 +70,7 @@ export interface ConnectedMember extends RosterMember {
   encodedShare: Uint8Array
 }
 
-export function newMember(
-  entry: RosterMember,
-  nowMs: number,
-): ConnectedMember {
+export function newMember(entry: RosterMember, nowMs: number): ConnectedMember {
   return {
     ...entry,
     joinedAtMs: nowMs,
