@@ -1,4 +1,4 @@
-// The entry point of `waypost/experimental/dht`.
+// The entry point of `waypost/dht`.
 
 export type {
   AboutPeer,

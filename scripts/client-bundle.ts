@@ -70,71 +70,6 @@ const PACKAGE_CHUNKS = {
 }
 
 /**
- * The order of the modules in the package's core, each preceded by whatever it imports. Gzip looks
- * back only 32 kB for repeated text, so the core is smaller if modules that share names are close.
- * Any order works. This one was found by trying many, and saves about 1 kB.
- */
-const CORE_ORDER = [
-  'protocol/core/room/key/crypto/schedule.ts',
-  'client/core/base/path.ts',
-  'protocol/core/room/client/member-access.ts',
-  'protocol/core/session/records/key-update.ts',
-  'client/core/link/handshake-tasks.ts',
-  'protocol/core/room/key/key-server.ts',
-  'client/core/room/frame-opener.ts',
-  'protocol/core/room/server/limits.ts',
-  'client/core/link/handshake-limit.ts',
-  'client/core/channels/buffer-budget.ts',
-  'protocol/core/base/priority-queue.ts',
-  'protocol/core/wire/feature-absence.ts',
-  'protocol/core/base/deadlines.ts',
-  'protocol/core/room/key/waiting-frames.ts',
-  'protocol/core/wire/client-frames.ts',
-  'protocol/core/room/key/members.ts',
-  'client/core/room/deferred-key-session.ts',
-  'protocol/core/room/client/send-queue.ts',
-  'protocol/core/room/client/machine.ts',
-  'protocol/core/session/key-exchange/handshakes.ts',
-  'client/core/room/sealed-frames.ts',
-  'protocol/core/session/key-exchange/handshake-load.ts',
-  'protocol/core/room/delivery/inbox.ts',
-  'protocol/core/room/host-election.ts',
-  'protocol/core/room/membership/machine.ts',
-  'client/core/room/former-rooms.ts',
-  'client/core/link/secure-link.ts',
-  'protocol/core/link/sender.ts',
-  'protocol/core/base/drops.ts',
-  'protocol/core/room/delivery/outbox.ts',
-  'protocol/core/link/machine.ts',
-  'client/core/link/direct-connector.ts',
-  'client/core/room/message-delivery.ts',
-  'client/core/channels/channels.ts',
-  'client/core/status.ts',
-  'client/core/link/peer-link.ts',
-  'client/core/room/password-errors.ts',
-  'client/core/incoming.ts',
-  'client/core/room/message-receiver.ts',
-  'client/core/edge/socket-error.ts',
-  'client/core/room/room-sender.ts',
-  'client/core/room/message-gate.ts',
-  'client/core/room/blocked-peers.ts',
-  'client/core/room/room-handle.ts',
-  'client/core/base/missing-feature.ts',
-  'client/core/room/member-list.ts',
-]
-const ORDER_ENTRY = '\0core-order'
-
-/** Rolldown orders modules by their first import, so this entry must precede all others. */
-const orderEntry: Plugin = {
-  name: 'order-entry',
-  resolveId: (id) => (id === ORDER_ENTRY ? id : undefined),
-  load(id) {
-    const imports = CORE_ORDER.map((path) => `import ${JSON.stringify(join(root, path))}`)
-    return id === ORDER_ENTRY ? imports.join('\n') : undefined
-  },
-}
-
-/**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
  * inline them. So the package does that itself. Each pass resolves one more level of constants that
  * are derived from others.
@@ -287,7 +222,7 @@ export async function bundleClient({
 
   await using bundle = await rolldown({
     cwd: root,
-    input: isPage ? entries : { order: ORDER_ENTRY, ...entries },
+    input: entries,
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
@@ -295,7 +230,7 @@ export async function bundleClient({
     plugins: [
       ...plugins,
       pageEntry,
-      ...(isPage ? [keyScheduleCopy, runtimePreload] : [orderEntry, omitFieldDeclarations]),
+      ...(isPage ? [keyScheduleCopy, runtimePreload] : [omitFieldDeclarations]),
     ],
   })
 
@@ -307,9 +242,7 @@ export async function bundleClient({
     codeSplitting: { groups },
   })
 
-  return output
-    .filter((file) => file.type === 'chunk')
-    .filter(({ facadeModuleId }) => facadeModuleId !== ORDER_ENTRY)
+  return output.filter((file) => file.type === 'chunk')
 }
 
 /**

@@ -232,7 +232,7 @@ const PUBLISH_FILE: Experiment = {
   title: 'Publish a file to the DHT',
   explanation:
     'The DHT (distributed hash table) spreads public files such as avatars over the edge and its peers. Anyone can fetch and verify one by its hash.',
-  code: () => `import { openDht } from 'waypost/experimental/dht'
+  code: () => `import { openDht } from 'waypost/dht'
 
 const dht = await openDht(waypost)
 const hash = await dht.put(postcard)

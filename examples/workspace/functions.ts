@@ -8,7 +8,7 @@
 import { type Context, Hono } from 'hono'
 import { getSignedCookie, setSignedCookie } from 'hono/cookie'
 import { createBackend } from 'waypost/server'
-import { BOT, type Card, person, ROOM, TEAM } from './team.ts'
+import { BOT, type Card, FIRST_CARDS, person, ROOM, TEAM } from './team.ts'
 
 interface Env {
   readonly TOKEN_SECRET: string
@@ -37,8 +37,25 @@ app.post('/login', async (c) => {
     maxAge: LOGIN_SECONDS,
   })
 
+  await addFirstCards(c.env)
   return c.body(null, 204)
 })
+
+/** Fills the board for the team's first visit. Cards that someone deletes do not come back. */
+function addFirstCards(env: Env) {
+  return createBackend(env).editDocument(ROOM, (doc) => {
+    const setup = doc.getMap<boolean>('setup')
+    if (setup.has('cards')) {
+      return
+    }
+
+    setup.set('cards', true)
+    for (const [index, card] of FIRST_CARDS.entries()) {
+      const id = `first-${index}`
+      doc.getMap<Card>('cards').set(id, { ...card, id, createdAt: index })
+    }
+  })
+}
 
 /** Reads the cookie. Waypost remembers which logins have ended, so we need no table of sessions. */
 async function loginOf(c: Context<{ Bindings: Env }>) {

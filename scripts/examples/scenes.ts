@@ -150,6 +150,17 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     return fox
   },
 
+  async publish(open) {
+    const author = await open('Curious Fox')
+    await author
+      .getByRole('textbox', { name: 'Your note' })
+      .fill('Board games on Friday\n\nWe meet at seven, at the café by the river. Bring a friend!')
+    await click(author, 'Publish')
+    await author.getByText('Content id').waitFor()
+
+    return author
+  },
+
   async workspace(open) {
     const [ada, bob] = await furnishWorkspace(open)
     await bob.getByText('Invite the beta testers').click()

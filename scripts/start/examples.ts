@@ -18,6 +18,7 @@ export const GALLERY: readonly Example[] = [
   { name: 'editor', summary: 'An encrypted document that accepts edits offline.' },
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
+  { name: 'publish', summary: 'A public note in the DHT, which outlasts its author’s visit.' },
   { name: 'chat-react', summary: 'A chat built from the React hooks.' },
   { name: 'functions', summary: 'Your own server routes beside the edge.', hasServer: true },
   { name: 'own-worker', summary: 'The edge inside a Worker that you write.', hasServer: true },

@@ -224,7 +224,7 @@ for (const { platform, partner } of PAIRS) {
       )
     })
 
-    it('waypost/experimental/dht resolves names, and fetches content from the edge and from the peer', async () => {
+    it('waypost/dht resolves names, and fetches content from the edge and from the peer', async () => {
       await meet()
 
       // The sizes differ, so that neither side already has the other's content.

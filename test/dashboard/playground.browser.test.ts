@@ -224,6 +224,10 @@ describe('the playground on a local edge', () => {
     expect(await explanation.evaluate((it) => it.getBoundingClientRect().bottom)).toBeLessThan(900)
     expect(await seriousFindings(page)).toEqual([])
 
+    await page.setViewportSize({ width: 1_366, height: 768 })
+    const edgeCard = page.locator('.edge-card')
+    expect(await edgeCard.evaluate((it) => it.scrollHeight - it.clientHeight)).toBe(0)
+
     await tab.say('Ada', 'W'.repeat(300))
     await page.setViewportSize({ width: 360, height: 740 })
     await page.emulateMedia({ colorScheme: 'dark' })

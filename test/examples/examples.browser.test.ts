@@ -208,6 +208,25 @@ it("the video-call example shows a caller's camera and name, mutes her, and remo
   await expectAccessible(bob)
 })
 
+it('the publish example shows the latest note to a stranger, after its author has left', async () => {
+  const author = await open('publish/')
+  for (const note of ['A first draft', 'The final text']) {
+    await author.getByLabel('Your note').fill(note)
+    await button(author, 'Publish').click()
+    await shows(author, '#note', note)
+  }
+
+  const link = await author.getByLabel('Link', { exact: true }).inputValue()
+  await expectAccessible(author)
+  await author.close()
+
+  const reader = await browser.emptyPage()
+  await reader.goto(link)
+  await shows(reader, '#note', 'The final text')
+  expect(await button(reader, 'Publish').isVisible()).toBe(false)
+  await expectAccessible(reader)
+})
+
 it('the file-drop example delivers a file to someone who opens its link later', async () => {
   const one = await open('file-drop/')
   await shows(one, '#status', 'Online')

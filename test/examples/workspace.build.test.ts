@@ -133,14 +133,15 @@ describe.each([
   useServer(start)
   let ada: Device
 
-  it('adds a card with a photo, and has the bot edit the board', async () => {
+  it('finds cards on the board, adds one with a photo, and has the bot edit the board', async () => {
     ada = await signIn('Ada', 1280)
+    await shows(ada, 'Plan the launch')
     await writeWithPhoto(ada, 'New card', 'Pick a picture')
-    await button(ada, 'Start').click()
+    await button(ada, 'Start').last().click()
     await expect.poll(() => ada.page.locator(':focus').textContent()).toBe('Finish')
 
     await button(ada, 'Ask the bot for a stand-up').click()
-    await shows(ada, 'Stand-up with Ada. Open cards: 1.')
+    await shows(ada, 'Stand-up with Ada. Open cards: 5.')
   })
 
   it('shares a document with a colleague who has never signed in, and sends him a photo', async () => {

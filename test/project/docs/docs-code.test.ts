@@ -36,7 +36,7 @@ declare global {
   const file: File, photo: File, destination: WritableStream, entries: string[]
   const notes: import('waypost/documents').SharedDocument
   const news: import('waypost/topics').Topic<string>
-  const dht: import('waypost/experimental/dht').Dht
+  const dht: import('waypost/dht').Dht
   const routes: import('waypost/experimental/private').PrivateRoutes
   const compute: import('waypost/experimental/compute').Compute
   const agreement: Agreement, decision: Decision, dag: Dag, vertex: FinalVertex

@@ -13,6 +13,7 @@ const MARKERS = [
   '**Differs',
   '**Partial** by decision',
   '**Partial** until it runs at Cloudflare',
+  '**Partial**, a missed goal',
   '**Left out',
 ]
 
@@ -23,7 +24,7 @@ it('lists each system once', () => {
 })
 
 it('says why each partial row is partial', () => {
-  const unexplained = /\*\*Partial(?!\*\* (by decision|until it runs at Cloudflare))/
+  const unexplained = /\*\*Partial(?!\*\*( by decision| until it runs at Cloudflare|, a missed goal))/
 
   expect(rows.filter((row) => unexplained.test(row))).toEqual([])
 })

@@ -45,6 +45,10 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
     intro: `Messages to peers that are offline, and push notifications about them. ${guide('mail')}`,
     first: 'mail enablePush',
   },
+  'waypost/dht': {
+    intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
+    first: 'openDht Dht DhtCalls openBalancer Balancer',
+  },
   'waypost/attachments': {
     intro: `Encrypted files that wait at the edge. ${guide('files')}`,
     first: 'attachments Attachments Attachment',
@@ -77,10 +81,6 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
   'waypost/node': {
     intro: `The client for Node, with direct links over TCP and WebRTC, and peer discovery. ${guide('node')}`,
     first: 'connect findPeers',
-  },
-  'waypost/experimental/dht': {
-    intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
-    first: 'openDht Dht DhtCalls openBalancer Balancer',
   },
   'waypost/experimental/peer': {
     intro: `A Node peer that keeps topics, documents and content available. ${guide('always-on')}`,

@@ -4,7 +4,7 @@
 import { connect } from 'waypost'
 import { openDocument } from 'waypost/documents'
 import { openCompute } from 'waypost/experimental/compute'
-import { openDht } from 'waypost/experimental/dht'
+import { openDht } from 'waypost/dht'
 
 export async function exercise(edge) {
   const name = crypto.randomUUID()
