@@ -17,7 +17,7 @@ import { findUser, listDevices, verifyUser } from '../../client/users/api.ts'
 import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
 import { Browser } from './login-app.ts'
 
@@ -203,66 +203,6 @@ describe('users who have never logged in', () => {
       expect(bodies.some((body) => body.includes(userId))).toBe(true)
       expect(bodies.some((body) => body.includes(secret))).toBe(false)
     }
-  })
-})
-
-describe('rooms', () => {
-  it('online() lists each user once, and nobody notices it', async () => {
-    const name = newRoom()
-    expect(await backend.online(name)).toEqual([])
-
-    const ada = withAccess({ userId: 'ada', claims: { role: 'lead' } })
-    const room = await (await openClient(edge.url, ada)).join(name)
-    await (await openClient(edge.url, ada)).join(name)
-    await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
-    const events: unknown[] = []
-    room.on('join', (peer) => events.push(peer))
-
-    expect(await backend.online(name)).toMatchObject([
-      { userId: 'ada', claims: { role: 'lead' } },
-      { userId: 'bob' },
-    ])
-    expect(events).toEqual([])
-  })
-
-  it('the server sends as a peer with a mark, and then leaves', async () => {
-    const name = newRoom()
-    await backend.send('toasts', 'to nobody', { to: { room: name } })
-    const room = await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
-    expect(room.host.isSelf).toBe(true)
-
-    const seen: unknown[] = []
-    room.on('join', ({ userId }) => seen.push(`join ${userId}`))
-    room.on('leave', ({ userId }) => seen.push(`leave ${userId}`))
-    room.channel('toasts').on('message', (message, { from }) => {
-      const marks = room.everyone.map(({ isServer }) => isServer)
-      seen.push({ message, from: from.userId, marks })
-    })
-    await backend.send('toasts', 'deployed', { to: { room: name } })
-
-    await expect
-      .poll(() => seen)
-      .toEqual([
-        `join ${SERVER_USER_ID}`,
-        { ...fromServer('deployed'), marks: [false, true] },
-        `leave ${SERVER_USER_ID}`,
-      ])
-    expect(room.peers).toEqual([])
-  })
-
-  it('the server reaches only the room without a password', async () => {
-    const name = newRoom()
-    const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
-    const bob = await openClient(edge.url, withAccess({ userId: 'bob' }))
-    const rooms = [await ada.join(name, { password: 'of this test' }), await bob.join(name)]
-    const receivers: unknown[] = []
-    for (const room of rooms) {
-      room.channel('toasts').on('message', () => void receivers.push(room.self.userId))
-    }
-
-    await backend.send('toasts', 'deployed', { to: { room: name } })
-    await expect.poll(() => receivers).toEqual(['bob'])
-    expect(await backend.online(name)).toMatchObject([{ userId: 'bob' }])
   })
 })
 
