@@ -15,7 +15,7 @@ import {
 } from '../../client/server/index.ts'
 import { findUser, listDevices, verifyUser } from '../../client/users/api.ts'
 import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
-import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
