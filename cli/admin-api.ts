@@ -54,7 +54,7 @@ export function tokenOption(edge: URL, network: string): { token?(): Promise<str
   }
 
   const secret = findSecret(edge, 'TOKEN_SECRET')
-  return secret ? { token: () => createToken(secret, { networks: [network] }) } : {}
+  return secret ? { token: () => createToken(secret, { network }) } : {}
 }
 
 export class AdminApi {

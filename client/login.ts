@@ -3,7 +3,7 @@
 // reached, it opens the identity of the device's last user.
 //
 // The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
-// the user's id, a token for the edge, and the id of the user's identity if there is one yet. With
+// the user's id and network, a token for the edge, and the id of the user's identity if there is one yet. With
 // the option `replace: { identity: true }`, the user gets a new identity.
 //
 // A device that does not have the identity yet derives it from a *secret*. The server issues that,
@@ -26,7 +26,7 @@ import { type FirstRequest, sendFirstRequest } from './core/edge/login-request.t
 import { checkServerHasNoSecret, chooseSecret } from './core/edge/login-secret.ts'
 import { LoginSession } from './core/edge/login-session.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
-import { toIdentityName } from './core/identity/identity-name.ts'
+import { formatUser, type NetworkUser, parseUser, toIdentityName } from './core/identity/identity-name.ts'
 import { followAccess } from './login-access.ts'
 import { followClaims } from './login-claims.ts'
 
@@ -36,7 +36,7 @@ interface LoginOptions extends ConnectOptions {
 }
 
 /**
- * Opens the client once the user is known. Its options have `identity` and `token`, but no `auth`.
+ * Opens the client once the user is known. Its options have `network`, `identity` and `token`, but no `auth`.
  */
 type OpenClient = (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>
 
@@ -78,15 +78,16 @@ async function openAsUser(
   // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
   const request = sentRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get())
-  const { userId, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
+  const { user, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
+  const { network, userId } = user
   if (pageSecret !== undefined && firstGrant !== undefined) {
     checkServerHasNoSecret(firstGrant)
   }
 
   // Decide where the user's identity is stored, and from which secret it is derived.
   const hasServerSecret = pageSecret === undefined
-  const session = new LoginSession({ auth, userId, hasServerSecret, grant: firstGrant })
-  const location = { name: await toIdentityName(userId), directory }
+  const session = new LoginSession({ auth, user, hasServerSecret, grant: firstGrant })
+  const location = { name: await toIdentityName(user), directory }
   const secret = await chooseSecret(session, { firstGrant, pageSecret, isReplacing })
 
   // An identity that is marked as outdated is derived again when it is opened.
@@ -100,7 +101,7 @@ async function openAsUser(
   // Open the client, and make sure that its identity is the one that the server knows.
   const identity = { name: location.name, secret, ...(directory !== undefined && { directory }) }
   const token = () => requestToken(session)
-  const client = await open({ ...clientOptions, identity, token }, session).catch((error) => {
+  const client = await open({ ...clientOptions, network, identity, token }, session).catch((error) => {
     const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
     throw isConflict ? conflictError(session) : error
   })
@@ -165,11 +166,17 @@ export async function endAllLogins(auth: Auth): Promise<void> {
 function checkLoginOptions(
   options: LoginOptions,
 ): asserts options is LoginOptions & { auth: Auth } {
-  const { auth, secret, identity, token } = options
+  const { auth, secret, identity, token, network } = options
   checkAuth(auth as Auth)
 
   if (identity !== undefined || token !== undefined) {
     throw new TypeError('connect: `auth` replaces `identity` and `token`, so leave those out')
+  }
+
+  if (network !== undefined) {
+    throw new TypeError(
+      'connect: with `auth`, your server names the network, in `createBackend(env, { network })`',
+    )
   }
 
   if (secret !== undefined && typeof secret !== 'function') {
@@ -180,23 +187,23 @@ function checkLoginOptions(
 /** Waits for the handler's first answer. `firstGrant` is undefined after an offline start. */
 async function logIn(
   lastUser: LastUser,
-  { lastUserId, ...request }: FirstRequest,
+  { previousUser, ...request }: FirstRequest,
   signal: AbortSignal | undefined,
-): Promise<{ userId: string; firstGrant?: LoginGrant }> {
+): Promise<{ user: NetworkUser; firstGrant?: LoginGrant }> {
   try {
     const answer = await awaitAnswer(request)
 
     // Instead of a grant, the answer can be a word that means that nobody is logged in.
     const isSignedOut = typeof answer === 'string'
-    if (isSignedOut || answer.userId !== lastUserId) {
-      lastUser.forget(lastUserId)
+    if (isSignedOut || formatUser(answer) !== previousUser) {
+      lastUser.forget(previousUser)
     }
 
     if (isSignedOut) {
       throw signedOutError()
     }
 
-    return { userId: answer.userId, firstGrant: answer }
+    return { user: answer, firstGrant: answer }
   } catch (error) {
     if (signal?.aborted) {
       throw new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
@@ -204,22 +211,22 @@ async function logIn(
 
     // An offline start must not let in a user whom the handler has refused.
     if (error instanceof WaypostError && error.code === 'not-allowed') {
-      lastUser.forget(lastUserId)
+      lastUser.forget(previousUser)
     }
 
-    if (!allowsOfflineStart(error) || lastUserId === undefined) {
+    if (!allowsOfflineStart(error) || previousUser === undefined) {
       throw error
     }
 
     // The handler is unreachable, so we start offline as this device's last user.
-    return { userId: lastUserId }
+    return { user: parseUser(previousUser) }
   }
 }
 
 /** Closes the client when its login ends, and keeps track of the device's last user. */
 function followLogin(client: WaypostClient, session: LoginSession, lastUser: LastUser): void {
   const { failures } = client.parts
-  lastUser.set(session.userId)
+  lastUser.set(formatUser(session))
 
   // Another tab has seen a different login, so we check ours instead of waiting for the next token.
   const stopWatching = lastUser.watch(() => {
@@ -233,7 +240,7 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
     // logged in, and other tabs may already have connected again and stored them as the last user.
     const isSignedOut = error?.code === 'signed-out' && error.reason !== 'identity-replaced'
     if (isSignedOut || error?.code === 'not-allowed') {
-      lastUser.forget(session.userId)
+      lastUser.forget(formatUser(session))
     }
   })
 

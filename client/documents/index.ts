@@ -103,11 +103,11 @@ export function openDocument<Presence extends object = DeclaredPresence>(
  * the role. Closing this handle of the room closes the document too.
  *
  * Joining needs the edge. To show this device's copy at once, also offline, name the room instead:
- * `openDocument(connecting, { room: 'acme/board' })`.
+ * `openDocument(connecting, { room: 'board' })`.
  *
  * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
  * @example
- * const board = await openDocument(await waypost.join('acme/board'))
+ * const board = await openDocument(await waypost.join('board'))
  * board.doc.getArray('cards').push(['Ship it'])
  */
 export function openDocument<Presence extends object = DeclaredPresence>(

@@ -79,10 +79,10 @@ export function useDocument<Presence extends object = DeclaredPresence>(
 ): [SharedDocument<Presence> | undefined, HandleStatus & Partial<DocumentDetails>]
 /**
  * Opens a room's document, once the room has been joined. To show this device's copy offline too,
- * call `useDocument(waypost, { room: 'acme/board' })` instead.
+ * call `useDocument(waypost, { room: 'board' })` instead.
  *
  * @example
- * const [room] = useRoom(waypost, 'acme/board')
+ * const [room] = useRoom(waypost, 'board')
  * const [board, { role }] = useDocument(room)
  */
 export function useDocument<Presence extends object = DeclaredPresence>(

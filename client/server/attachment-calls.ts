@@ -37,7 +37,7 @@ export interface AttachmentCalls {
    * reference. It also resolves if the attachment is already gone.
    *
    * @example
-   * for (const attachment of await backend.listAttachments({ room: 'acme/old-board' })) {
+   * for (const attachment of await backend.listAttachments({ room: 'old-board' })) {
    *   await backend.deleteAttachment(attachment)
    * }
    */

@@ -83,16 +83,17 @@ export async function authorize(
   checkLoginAccess(access)
   checkKnownUsers(knownUsers, secrets)
 
+  const { network } = transport
   const { userId } = access
   const loggedInAtMs = access.loggedInAt?.getTime()
-  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, userId)
+  const login: Login = { network, userId, loggedInAtMs }
+  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, login)
 
   // A login can be ended only if the application says when it began.
   if (LOGIN_ENDING_ACTIONS.includes(action) && loggedInAtMs === undefined) {
     return refuseLogin('untracked')
   }
 
-  const login: Login = { network: transport.network, userId, loggedInAtMs }
   const waitMs = applyRateLimit(login, action, nowMs)
   if (waitMs > 0) {
     return tooManyRequests(waitMs)
@@ -124,13 +125,14 @@ export async function authorize(
   // `createToken` throws if the secret is missing or too short.
   const token = await createToken(secrets.TOKEN_SECRET ?? '', {
     ...access,
-    networks: [transport.network],
+    network,
     issuedAt: new Date(nowMs),
     mayReplaceIdentity: outcome.mayReplace,
   })
 
   const grant: LoginGrant = {
     userId,
+    network,
     token,
     id: outcome.id, // The peer id of the user's current identity.
     claims: access.claims,
@@ -146,11 +148,11 @@ export async function authorize(
 }
 
 /**
- * The page names the user for whom it was opened. If someone else has logged in since, the page
+ * The page names the user for whom it was opened. If someone else has logged in since, or the user has moved to another network, the page
  * must not act on that login, for example by ending it. So its request becomes a plain `connect`.
  */
-function restrictToUser(request: LoginRequest, userId: string): LoginRequest {
-  const isSameUser = (request.userId ?? userId) === userId
+function restrictToUser(request: LoginRequest, { network, userId }: Login): LoginRequest {
+  const isSameUser = (request.userId ?? userId) === userId && (request.network ?? network) === network
   return isSameUser ? request : { action: 'connect' }
 }
 

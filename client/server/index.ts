@@ -24,6 +24,7 @@ export interface Backend extends LoginCalls, MemberCalls, AttachmentCalls {}
  *
  * @example
  * const backend = createBackend(env) // In the Worker that contains the edge
+ * const acme = createBackend(env, { network: 'acme' }) // For one of your customers
  * const remote = createBackend(process.env, { edge: 'https://example.com/edge' }) // Anywhere else
  */
 export function createBackend(env: unknown, options: BackendOptions = {}): Backend {

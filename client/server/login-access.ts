@@ -34,12 +34,16 @@ export interface ServerSecrets {
 const CLOCK_SKEW_MS = MINUTE_MS
 
 /** The fields of `Access` that the handler sets by itself. */
-const RESERVED_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
+const RESERVED_FIELDS = ['issuedAt', 'mayReplaceIdentity']
 
 export function checkLoginAccess(access: LoginAccess): void {
   const problem = accessProblem(access)
   if (problem !== undefined) {
     throw new TypeError(`authorize: ${problem}`)
+  }
+
+  if ('network' in access) {
+    throw new TypeError('authorize: name the network in `createBackend(env, { network })`')
   }
 
   const reservedField = RESERVED_FIELDS.find((name) => name in access)

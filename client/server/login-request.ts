@@ -37,13 +37,13 @@ export async function readRequest(request: Request): Promise<ParsedRequest> {
 
 function parseRequest(text: string): LoginRequest | undefined {
   try {
-    const { action, userId, wantsSecret, missingUserId = '' } = JSON.parse(text)
-    const hasValidUserId = userId === undefined || typeof userId === 'string'
-    if (!LOGIN_ACTIONS.includes(action) || !hasValidUserId || typeof missingUserId !== 'string') {
+    const { action, userId, network, wantsSecret, missingUserId = '' } = JSON.parse(text)
+    const hasValidUser = [userId, network].every((name) => name === undefined || typeof name === 'string')
+    if (!LOGIN_ACTIONS.includes(action) || !hasValidUser || typeof missingUserId !== 'string') {
       return undefined
     }
 
-    return { action, userId, wantsSecret: wantsSecret === true, missingUserId }
+    return { action, userId, network, wantsSecret: wantsSecret === true, missingUserId }
   } catch {
     return undefined // The body is not a JSON object. The caller answers with status 400.
   }

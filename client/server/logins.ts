@@ -21,7 +21,7 @@ export interface LoginCalls {
    *
    * @example
    * const handle = (request: Request) =>
-   *   createBackend(env).authorize(request, { userId: user.id, rooms: ['acme/*'] })
+   *   createBackend(env, { network: 'acme' }).authorize(request, { userId: user.id })
    */
   authorize(request: Request, access: LoginAccess | null | undefined): Promise<Response>
   /**

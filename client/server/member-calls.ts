@@ -47,7 +47,7 @@ export interface MemberCalls {
    * notice the call.
    *
    * @example
-   * const userIds = (await backend.online('acme/board')).map(({ userId }) => userId)
+   * const userIds = (await backend.online('board')).map(({ userId }) => userId)
    */
   online(room: string): Promise<OnlineUser[]>
   /**
@@ -60,7 +60,7 @@ export interface MemberCalls {
    * IDENTITY_SECRET. After a `timeout`, mail is still delivered, so do not send it again.
    * @example
    * await backend.send('alerts', { text: 'The build failed' }, { to: { userId: 'bob' } })
-   * await backend.send('toasts', 'Deployed', { to: { room: 'acme/board' } })
+   * await backend.send('toasts', 'Deployed', { to: { room: 'board' } })
    */
   send<Message = unknown, Name extends ChannelName = never>(
     channel: NameArgument<Name>,
@@ -72,7 +72,7 @@ export interface MemberCalls {
    * earlier version. Changing the copy has no effect.
    *
    * @example
-   * const cards = (await backend.readDocument('acme/board')).getArray('cards').toJSON()
+   * const cards = (await backend.readDocument('board')).getArray('cards').toJSON()
    */
   readDocument(room: string, options?: BackendVersionOptions): Promise<Doc>
   /**
@@ -83,7 +83,7 @@ export interface MemberCalls {
    * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. After a
    * `timeout`, the changes may have been stored.
    * @example
-   * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push(['Ship it']))
+   * await backend.editDocument('board', (doc) => doc.getArray('cards').push(['Ship it']))
    */
   editDocument<Result>(room: string, edit: (doc: Doc) => Result): Promise<Awaited<Result>>
   /**
@@ -93,7 +93,7 @@ export interface MemberCalls {
    * @throws {WaypostError} `deleted` if the deletion was more than a week ago, and the room's
    * new document is still empty.
    * @example
-   * await backend.restoreDocument('acme/board', { at: new Date('2027-03-01T09:00') })
+   * await backend.restoreDocument('board', { at: new Date('2027-03-01T09:00') })
    */
   restoreDocument(room: string, options?: BackendVersionOptions): Promise<void>
   /**
@@ -101,7 +101,7 @@ export interface MemberCalls {
    * fails with `deleted` until then. Afterwards, the room starts a new, empty document.
    *
    * @example
-   * await backend.deleteDocument('acme/board')
+   * await backend.deleteDocument('board')
    */
   deleteDocument(room: string): Promise<void>
   /**

@@ -33,7 +33,10 @@ export interface BackendOptions {
    * contains the edge.
    */
   readonly edge?: string | undefined
-  /** The network that your pages connect to. Default: 'default'. */
+  /**
+   * The network in which all calls act, and to which `authorize` admits the user. Give each of your
+   * customers its own, because networks share no users, data or budgets. Default: 'default'.
+   */
   readonly network?: string | undefined
 }
 

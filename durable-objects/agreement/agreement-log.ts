@@ -104,7 +104,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   // The room and the storage budget, which are in other objects
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
-  readonly #budget = new Budget(this.env, Date.now, logFailure)
+  readonly #budget = new Budget(this.env, networkOfRoom(this.#name), Date.now, logFailure)
 
   /** Answers GET /health. */
   probe(): number {

@@ -1,5 +1,5 @@
 // The service that limits how much storage attachments (files that clients upload to the edge) may
-// use. stored-attachment.ts calls `chargeChunk` before it stores a chunk, and `release` when it
+// use in each network. stored-attachment.ts calls `chargeChunk` before it stores a chunk, and `release` when it
 // deletes a file. The rules are in protocol/attachments/budget.ts.
 //
 // We record what each attachment was charged, so that a repeated call neither charges nor credits
@@ -24,6 +24,9 @@ import {
   type FileCharge,
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
+import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
+import { readScales, type ScaleSettings, type Scales } from '../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import {
   fromStoredPayer,
@@ -32,8 +35,8 @@ import {
 } from '../../protocol/core/edge/budget/payer.ts'
 import { markStored } from '../core/storage-events.ts'
 
-const TOTALS_KEY = 'totals'
-
+/** Followed by the name of a network. */
+const TOTALS_PREFIX = 'totals/'
 /** Followed by the name of the attachment's object, which begins with `<network>/`. */
 const CHARGES_PREFIX = 'charged/'
 /** The records that one call of `list` reads. */
@@ -41,6 +44,8 @@ const PAGE_ROWS = 1_000
 
 /** Whoever began the upload pays for all of it, even from another address. */
 interface ChargeRecord extends StoredPayer {
+  /** The network whose budget was charged. */
+  readonly network: string
   readonly userId: string | undefined
   /** The size of the whole file. */
   readonly size: number
@@ -55,15 +60,21 @@ type ChargePlan =
   | { readonly kind: 'already-charged' }
   | { readonly kind: 'quota'; readonly problem: string }
 
+interface Settings extends ScaleSettings {
+  readonly ATTACHMENT_BUDGET_SCALE?: string
+}
+
 const minus = (a: Amount, b: Amount) => ({ rows: a.rows - b.rows, bytes: a.bytes - b.bytes })
 
 export class AttachmentBudget implements AttachmentBudgetService {
   readonly #storage: DurableObjectStorage
-  readonly #scale: number
+  readonly #env: Settings
+  readonly #scales: Scales
 
-  constructor(ctx: DurableObjectState, env: { readonly ATTACHMENT_BUDGET_SCALE?: string }) {
+  constructor(ctx: DurableObjectState, env: Settings) {
     this.#storage = ctx.storage
-    this.#scale = getBudgetScale(env)
+    this.#env = env
+    this.#scales = readScales(env, getBudgetScale(env))
   }
 
   chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult {
@@ -73,7 +84,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     }
 
     if (plan.kind === 'affordable') {
-      this.#storage.kv.put(TOTALS_KEY, plan.totals)
+      this.#storage.kv.put(TOTALS_PREFIX + plan.record.network, plan.totals)
       this.#storage.kv.put(CHARGES_PREFIX + objectName, plan.record)
 
       // This registers the object for backups, which is needed only once. A charge always comes
@@ -94,7 +105,9 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const { kv } = this.#storage
     const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName)
     if (record !== undefined) {
-      kv.put(TOTALS_KEY, addStored(this.#totals, fromStoredPayer(record), -record.charged.bytes))
+      const { network, charged } = record
+      const totals = addStored(this.#readTotals(network), fromStoredPayer(record), -charged.bytes)
+      kv.put(TOTALS_PREFIX + network, totals)
       kv.delete(CHARGES_PREFIX + objectName)
     }
   }
@@ -114,8 +127,9 @@ export class AttachmentBudget implements AttachmentBudgetService {
     return { attachments, next: lastKey?.slice(prefix.length) }
   }
 
-  storedBytes(): number {
-    return this.#totals.storedBytes
+  storedBytes(): Map<string, number> {
+    const rows = this.#storage.kv.list<UploadTotals>({ prefix: TOTALS_PREFIX })
+    return new Map(Array.from(rows, ([key, totals]) => [key.slice(TOTALS_PREFIX.length), totals.storedBytes]))
   }
 
   #planCharge(objectName: string, chunk: ChunkCharge): ChargePlan {
@@ -123,6 +137,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const nowMs = Date.now()
     const newRecord = {
       ...toStoredPayer(payer),
+      network: chargedNetwork(this.#env, networkOfRoom(objectName)),
       userId,
       size: fileBytes,
       uploadedAtMs: nowMs,
@@ -146,7 +161,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
       senderBytes,
       nowMs,
     }
-    const result = charge(this.#totals, upload, this.#scale)
+    const result = charge(this.#readTotals(record.network), upload, this.#scales)
     if (result.kind === 'refused') {
       return { kind: 'quota', problem: result.problem }
     }
@@ -155,8 +170,8 @@ export class AttachmentBudget implements AttachmentBudgetService {
     return { kind: 'affordable', totals: result.totals, record: chargedRecord }
   }
 
-  get #totals(): UploadTotals {
-    return this.#storage.kv.get<UploadTotals>(TOTALS_KEY) ?? NO_UPLOADS
+  #readTotals(network: string): UploadTotals {
+    return this.#storage.kv.get<UploadTotals>(TOTALS_PREFIX + network) ?? NO_UPLOADS
   }
 }
 

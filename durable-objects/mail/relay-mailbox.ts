@@ -73,7 +73,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly sockets: LeasedSockets<OwnerState>
   /** Undefined for the object that the health check uses, which is nobody's mailbox. */
   readonly #name: MailboxName | undefined = parseMailboxName(this.ctx.id.name)
-  readonly #budget = new Budget(this.env, Date.now, logFailure)
+  readonly #budget = new Budget(this.env, this.#name?.network ?? '', Date.now, logFailure)
   readonly #tables = mailboxTables(this.ctx.storage)
   /** The tables are created by the first write. Only after that can an alarm be pending. */
   readonly #alarm = new Alarm(this.ctx, { mayBePending: this.#tables.read() !== undefined })

@@ -27,11 +27,11 @@ export class Allowances {
   readonly #usage: Usage
   readonly #dailyRowsPerPayer: number
 
-  /** `budgetScale` is the setting BUDGET_SCALE, with which operators scale all storage budgets. */
-  constructor(stateRow: StateRow, budgetScale: number) {
+  /** `payerScale` is the multiplier that the operator has set for the budgets of one payer. */
+  constructor(stateRow: StateRow, payerScale: number) {
     this.#stateRow = stateRow
     this.#usage = stateRow.restore<Usage>({ day: 0, spent: new Map() })
-    this.#dailyRowsPerPayer = METRICS_ALLOWANCE_ROWS * budgetScale
+    this.#dailyRowsPerPayer = METRICS_ALLOWANCE_ROWS * payerScale
   }
 
   /**

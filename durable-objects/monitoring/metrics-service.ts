@@ -8,7 +8,7 @@
 // shared row (state-row.ts), which is saved within a minute.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
-import { BUDGET_SCALE_SETTING } from '../../protocol/core/edge/budget/limits.ts'
+import { readScales, type ScaleSettings } from '../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type {
   Metrics,
@@ -51,9 +51,8 @@ const ROWS_PER_SOURCE = 1
  */
 const ROWS_PER_ENTRY = 2
 
-interface Settings extends ReportSettings {
+interface Settings extends ReportSettings, ScaleSettings {
   readonly ALERT_URL?: string
-  readonly BUDGET_SCALE?: string
 }
 
 export class MetricsService implements SourceService, MetricsApi {
@@ -70,14 +69,13 @@ export class MetricsService implements SourceService, MetricsApi {
 
   constructor(ctx: DurableObjectState, env: Settings) {
     const tables = new Tables(ctx.storage, migrations)
-    const budgetScale = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE)
     const stateRow = new StateRow(ctx.storage.kv)
     const bufferedRows = new BufferedRows(stateRow)
 
     this.#env = env
     this.#tables = tables
     this.#stateRow = stateRow
-    this.#allowances = new Allowances(stateRow, budgetScale)
+    this.#allowances = new Allowances(stateRow, readScales(env).payer)
     this.#waitingCounts = new WaitingCounts(stateRow)
     this.#sources = new SourceTable(tables, bufferedRows, stateRow)
     this.#sumCache = new SumCache(this.#sources, bufferedRows, stateRow)

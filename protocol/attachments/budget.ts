@@ -1,4 +1,4 @@
-// Decides whether the edge can afford an upload. The functions here are pure, and
+// Decides whether a network can afford an upload. The functions here are pure, and
 // durable-objects/attachments/attachment-budget.ts stores the totals that they return. Attachments
 // have a budget of their own, so that uploading photos can never block text messages.
 //
@@ -11,10 +11,11 @@
 //
 // An *optional* upload keeps a file that someone else has sent, and must not stop anyone from
 // uploading their own. So it has a separate daily allowance, leaves one day's worth of the payer's
-// storage free, and may fill less of the deployment's budget than any other upload. It must
+// storage free, and may fill less of the network's budget than any other upload. It must
 // also leave as much storage for other senders' files as its own sender has taken, so one sender
 // gets about half of what the others have left.
 
+import type { Scales } from '../core/edge/budget/limits.ts'
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
@@ -24,7 +25,7 @@ import { CHUNK_BYTES } from './limits.ts'
 const MB = 1_000_000
 
 export const ATTACHMENT_BUDGET_SCALE = /* @__PURE__ */ integer(
-  'Multiplier for the [budget of attachments](operations.md#attachments), and so the gigabytes that they may take. 1 fits the Free plan, and 0 disables uploads',
+  "Multiplier for each network's [budget of attachments](operations.md#attachments), and so the gigabytes that they may take. With one network, 1 fits the Free plan. 0 disables uploads",
   { default: 1, min: 0, max: 1_000_000 },
 )
 
@@ -36,8 +37,8 @@ export function getBudgetScale(env: {
 
 /** What one address, or one user of an edge with logins, may upload in a day. */
 export const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
-/** What all clients together may upload in a day. */
-export const DEPLOYMENT_UPLOADS: Amount = { rows: 7_500, bytes: 250 * MB }
+/** What all clients of a network together may upload in a day. */
+export const NETWORK_UPLOADS: Amount = { rows: 7_500, bytes: 250 * MB }
 /** The part of the Free plan's 5 GB that the core's budget leaves to attachments. */
 export const ATTACHMENTS_STORED_BYTES_MAX = 1_000 * MB
 /** The part of that storage which one address or user may take. */
@@ -45,16 +46,19 @@ export const PAYER_STORED_BYTES_MAX = 250 * MB
 
 /** A payer is light until it has used this share of its own allowance, and heavy from then on. */
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1
-/** Heavy payers may fill this share of the deployment's budget. The rest is for light ones. */
-const HEAVY_PAYERS_DEPLOYMENT_SHARE = 0.8
+/** Heavy payers may fill this share of the network's budget. The rest is for light ones. */
+const HEAVY_PAYERS_NETWORK_SHARE = 0.8
 /** Optional uploads stop at this share, which leaves a heavy payer a whole day's allowance. */
-const OPTIONAL_UPLOADS_DEPLOYMENT_SHARE = 0.6
+const OPTIONAL_UPLOADS_NETWORK_SHARE = 0.6
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
  * ledger, in the backup catalog and in its document. It includes deleting all of them.
  */
 const OBJECT_COST: Amount = { rows: 24, bytes: 24_576 }
+
+const RAISE_NETWORK = 'raise ATTACHMENT_BUDGET_SCALE at the edge'
+const RAISE_PAYER = 'raise both USER_BUDGET_SCALE and ATTACHMENT_BUDGET_SCALE at the edge'
 
 /** Names one of a payer's two daily allowances. */
 type AllowanceKey = number | `${number} optional`
@@ -81,7 +85,7 @@ export const NO_UPLOADS: UploadTotals = {
 
 export type Charge =
   | { readonly kind: 'granted'; readonly totals: UploadTotals }
-  /** `problem` says which budget cannot cover the upload. */
+  /** `problem` says which budget cannot cover the upload, and after a `;` how to raise it. */
   | { readonly kind: 'refused'; readonly problem: string }
 
 export interface Upload {
@@ -124,12 +128,12 @@ export function costFromChunk(fileBytes: number, chunkIndex: number): Amount {
  * Charges one chunk of an upload, and returns the new totals or a refusal. Only the chunk that has
  * arrived is charged, so merely announcing a large file takes nothing from others. The rest of the
  * file must fit the budgets too, so that an upload that could never finish fails with its first
- * chunk. `scale` multiplies every limit.
+ * chunk.
  */
-export function charge(before: UploadTotals, upload: Upload, scale: number): Charge {
+export function charge(before: UploadTotals, upload: Upload, scales: Scales): Charge {
   const { payer, cost, nowMs } = upload
-  if (scale === 0) {
-    return { kind: 'refused', problem: 'this edge does not store attachments' }
+  if (scales.network === 0) {
+    return { kind: 'refused', problem: `this edge does not store attachments; ${RAISE_NETWORK}` }
   }
 
   const day = utcDayNumber(nowMs)
@@ -139,7 +143,7 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
   const payers = new Map<AllowanceKey, Amount>(totals.payers)
   if (isAccount(payer)) {
     const limited = { ...upload, payer }
-    const problem = findShortfall(totals, limited, scale)
+    const problem = findShortfall(totals, limited, scales)
     if (problem !== undefined) {
       return {
         kind: 'refused',
@@ -166,58 +170,58 @@ export function addStored(totals: UploadTotals, payer: Payer, bytes: number): Up
 }
 
 /** Says which budget cannot cover the rest of an upload. Returns undefined if all of them can. */
-function findShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
-  if (!covers(scaleLimit(PAYER_UPLOADS, scale), upload.remaining)) {
-    return 'the file is larger than the daily attachment budget of one address or user'
+function findShortfall(totals: UploadTotals, upload: LimitedUpload, scales: Scales) {
+  if (!covers(scaleLimit(PAYER_UPLOADS, scales.payer), upload.remaining)) {
+    return `the file is larger than the daily attachment budget of one address or user; ${RAISE_PAYER}`
   }
 
-  return findStorageShortfall(totals, upload, scale) ?? findDailyShortfall(totals, upload, scale)
+  return findStorageShortfall(totals, upload, scales) ?? findDailyShortfall(totals, upload, scales)
 }
 
-function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
+function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scales: Scales) {
   const { payer, remaining: needed, senderBytes } = upload
   const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + needed.bytes
-  const payerBytesMax = PAYER_STORED_BYTES_MAX * scale
-  const reservedBytes = senderBytes === undefined ? 0 : PAYER_UPLOADS.bytes * scale + senderBytes
+  const payerBytesMax = PAYER_STORED_BYTES_MAX * scales.payer
+  const reservedBytes = senderBytes === undefined ? 0 : PAYER_UPLOADS.bytes * scales.payer + senderBytes
   if (payerBytes > payerBytesMax - reservedBytes) {
-    return 'the storage for the attachments of this address or user is full'
+    return `the storage for the attachments of this address or user is full; ${RAISE_PAYER}`
   }
 
   const isLightPayer = payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax
-  const usableShare = deploymentShare(upload, isLightPayer)
-  const deploymentBytes = totals.storedBytes + needed.bytes
-  if (deploymentBytes > ATTACHMENTS_STORED_BYTES_MAX * scale * usableShare) {
-    return "the edge's storage for attachments is full"
+  const usableShare = networkShare(upload, isLightPayer)
+  const networkBytes = totals.storedBytes + needed.bytes
+  if (networkBytes > ATTACHMENTS_STORED_BYTES_MAX * scales.network * usableShare) {
+    return `the storage for the attachments of this network is full; ${RAISE_NETWORK}`
   }
 
   return undefined
 }
 
-function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
+function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scales: Scales) {
   const needed = upload.remaining
   const payerTotal = plus(totals.payers.get(allowanceKey(upload)) ?? NOTHING, needed)
-  if (!covers(scaleLimit(PAYER_UPLOADS, scale), payerTotal)) {
-    return 'the daily attachment budget of this address or user is used up'
+  if (!covers(scaleLimit(PAYER_UPLOADS, scales.payer), payerTotal)) {
+    return `the daily attachment budget of this address or user is used up; ${RAISE_PAYER}`
   }
 
-  const lightPayerLimit = scaleLimit(PAYER_UPLOADS, scale, LIGHT_PAYER_ALLOWANCE_SHARE)
+  const lightPayerLimit = scaleLimit(PAYER_UPLOADS, scales.payer, LIGHT_PAYER_ALLOWANCE_SHARE)
   const isLightPayer = covers(lightPayerLimit, payerTotal)
-  const usableShare = deploymentShare(upload, isLightPayer)
-  const deploymentTotal = plus(totals.today, needed)
-  if (!covers(scaleLimit(DEPLOYMENT_UPLOADS, scale, usableShare), deploymentTotal)) {
-    return "the edge's daily attachment budget is used up"
+  const usableShare = networkShare(upload, isLightPayer)
+  const networkTotal = plus(totals.today, needed)
+  if (!covers(scaleLimit(NETWORK_UPLOADS, scales.network, usableShare), networkTotal)) {
+    return `the daily attachment budget of this network is used up; ${RAISE_NETWORK}`
   }
 
   return undefined
 }
 
-/** Returns the share of the deployment's budget up to which this upload is accepted. */
-function deploymentShare(upload: Upload, isLightPayer: boolean): number {
+/** Returns the share of the network's budget up to which this upload is accepted. */
+function networkShare(upload: Upload, isLightPayer: boolean): number {
   if (isOptional(upload)) {
-    return OPTIONAL_UPLOADS_DEPLOYMENT_SHARE
+    return OPTIONAL_UPLOADS_NETWORK_SHARE
   }
 
-  return isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  return isLightPayer ? 1 : HEAVY_PAYERS_NETWORK_SHARE
 }
 
 function allowanceKey(upload: LimitedUpload): AllowanceKey {

@@ -93,7 +93,8 @@ export interface AttachmentBudgetService {
   list(network: string, search: AttachmentSearch): AttachmentPage
   /** Credits the attachment's storage back to its payer. */
   release(objectName: string): void
-  storedBytes(): number
+  /** Returns the storage that each network's attachments take. */
+  storedBytes(): Map<string, number>
 }
 
 /**

@@ -169,7 +169,7 @@ describe('an attachment', () => {
 
     await expect(attachments.upload(ada, video, { onProgress })).rejects.toMatchObject({
       code: 'quota',
-      hint: 'Raise ATTACHMENT_BUDGET_SCALE at the edge',
+      hint: 'Raise both USER_BUDGET_SCALE and ATTACHMENT_BUDGET_SCALE at the edge',
     })
     expect(onProgress).not.toHaveBeenCalled()
   })

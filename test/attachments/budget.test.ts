@@ -4,16 +4,16 @@ import { expect, it } from 'vitest'
 import {
   ATTACHMENTS_STORED_BYTES_MAX,
   charge,
-  DEPLOYMENT_UPLOADS,
+  NETWORK_UPLOADS,
   NO_UPLOADS,
   uploadCost,
 } from '../../protocol/attachments/budget.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { DEPLOYMENT_BUDGET, STORED_BYTES_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { NETWORK_BUDGET, readScales, STORED_BYTES_MAX } from '../../protocol/core/edge/budget/limits.ts'
 
 const PHOTO = uploadCost(3_000_000)
 
-function newLedger(scale = 1) {
+function newLedger(scale = 1, USER_BUDGET_SCALE = '1') {
   let totals = NO_UPLOADS
 
   /** Uploads photos until one is refused. */
@@ -25,7 +25,7 @@ function newLedger(scale = 1) {
       const result = charge(
         totals,
         { payer, cost, remaining: cost, senderBytes, nowMs: day * DAY_MS },
-        scale,
+        readScales({ USER_BUDGET_SCALE }, scale),
       )
 
       if (result.kind === 'refused') {
@@ -41,10 +41,10 @@ function newLedger(scale = 1) {
 
 it("leaves a fifth of the Free plan's storage and rows unused, together with the core's", () => {
   expect(STORED_BYTES_MAX + ATTACHMENTS_STORED_BYTES_MAX).toBeLessThanOrEqual(4e9)
-  expect(DEPLOYMENT_BUDGET.rows + DEPLOYMENT_UPLOADS.rows).toBeLessThanOrEqual(80_000)
+  expect(NETWORK_BUDGET.rows + NETWORK_UPLOADS.rows).toBeLessThanOrEqual(80_000)
 })
 
-it('limits each payer and the deployment, and starts afresh on the next day', () => {
+it('limits each payer and the network, and starts afresh on the next day', () => {
   const { drain } = newLedger()
 
   expect(drain(0, 1)).toEqual({ photos: 16, problem: expect.stringContaining('address or user') })
@@ -53,7 +53,7 @@ it('limits each payer and the deployment, and starts afresh on the next day', ()
     expect(drain(payer, 1).photos).toBe(16)
   }
 
-  expect(drain(5, 1).problem).toContain("the edge's daily")
+  expect(drain(5, 1).problem).toContain('of this network is used up')
   expect(drain(0, 2).photos).toBe(16)
 })
 
@@ -68,8 +68,10 @@ it('never forgets stored bytes, even after years', () => {
   expect(drain(0, 2_000)).toEqual({ photos: 0, problem: expect.stringContaining('is full') })
 })
 
-it('grows with its scale, and refuses everything at 0', () => {
-  expect(newLedger(2).drain(0, 1).photos).toBe(33)
+it('gives a payer more only if both scales are raised, and refuses everything at 0', () => {
+  expect(newLedger(2).drain(0, 1).photos).toBe(16)
+  expect(newLedger(1, '2').drain(0, 1).photos).toBe(16)
+  expect(newLedger(2, '2').drain(0, 1).photos).toBe(33)
   expect(newLedger(0).drain(0, 1).problem).toContain('does not store')
 })
 
@@ -127,7 +129,7 @@ it("lets optional uploads fill the edge, except for a whole day of one payer's o
   }
 
   copyEverywhere(1)
-  expect(storedBytes()).toBeGreaterThan(0.55 * DEPLOYMENT_UPLOADS.bytes)
+  expect(storedBytes()).toBeGreaterThan(0.55 * NETWORK_UPLOADS.bytes)
   expect(drain(0, 1).photos).toBe(16)
 
   for (let day = 2; day <= 10; day++) {

@@ -11,7 +11,7 @@ async function readLate(handler: () => Promise<Response>) {
   const timeouts = new AbortController()
   vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeouts.signal)
 
-  const request = sendFirstRequest(handler, {}, 'ada')
+  const request = sendFirstRequest(handler, {}, 'default/ada')
   await new Promise((resolve) => setImmediate(resolve))
   timeouts.abort(new DOMException('timed out', 'TimeoutError'))
 
@@ -19,7 +19,7 @@ async function readLate(handler: () => Promise<Response>) {
 }
 
 test('keeps an answer that names another user', async () => {
-  const answer = await readLate(async () => Response.json({ token: 'token', userId: 'eve' }))
+  const answer = await readLate(async () => Response.json({ token: 'token', network: 'default', userId: 'eve' }))
   expect(answer).toMatchObject({ userId: 'eve' })
 })
 
@@ -48,7 +48,7 @@ test('starts offline if the handler stays silent', async () => {
 
 test('names the cause if the body of a grant breaks off', async () => {
   const body = new ReadableStream({ pull: (stream) => stream.error(new Error('connection reset')) })
-  const request = sendFirstRequest(async () => new Response(body), {}, 'ada')
+  const request = sendFirstRequest(async () => new Response(body), {}, 'default/ada')
 
   await expect(awaitAnswer(request)).rejects.toThrow('connection reset')
 })

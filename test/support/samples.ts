@@ -31,6 +31,8 @@ export const SAMPLES = {
   game: readBlock('docs/guides/games.md', 'Let one peer decide'),
   backup: readBlock('docs/guides/identities.md', 'Back up and restore an identity'),
   mail: readBlock('docs/guides/mail.md', 'Send a message'),
+  customersServer: readBlock('docs/guides/customers.md', 'Name the network at login'),
+  customersPage: readBlock('docs/guides/customers.md', 'Name the network at login', 1),
   dht: readBlock('docs/guides/dht.md', 'Publish content under a name'),
   balancerWorker: readBlock('docs/guides/dht.md', 'Spread requests over peers'),
   balancerCaller: readBlock('docs/guides/dht.md', 'Spread requests over peers', 1),

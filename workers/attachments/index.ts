@@ -27,11 +27,12 @@ import {
   getAttachment,
   getAttachmentBudget,
 } from '../../protocol/attachments/service.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import type { Remote } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, PeerRule } from '../core/feature.ts'
-import type { MetricsPage } from '../core/metrics/prometheus.ts'
+import { labels, type MetricsPage } from '../core/metrics/prometheus.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
@@ -186,7 +187,7 @@ async function requestedCharge(c: EdgeContext): Promise<FileCharge> {
 
 /** Clients take a 429 to mean that the whole edge is over its quota, so this one uses 409. */
 function refuseOverBudget(c: EdgeContext, problem: string): Response {
-  return refuse(c, 409, 'quota', `${problem}; raise ATTACHMENT_BUDGET_SCALE at the edge`)
+  return refuse(c, 409, 'quota', problem)
 }
 
 export function refuseLostUpload(c: EdgeContext): Response {
@@ -243,12 +244,18 @@ async function deleteExpiring(c: EdgeContext): Promise<Response> {
 
 async function metrics(c: EdgeContext, page: MetricsPage): Promise<void> {
   const scale = getBudgetScale(c.env as Bindings)
-  const storedBytes = await getAttachmentBudget(c.env).storedBytes()
+  const bytesByNetwork = [...(await getAttachmentBudget(c.env).storedBytes())]
+  const totalBytes = bytesByNetwork.reduce((sum, [, bytes]) => sum + bytes, 0)
+  const [fullest] = bytesByNetwork.sort(([, one], [, other]) => other - one)
+  const [network, fullestBytes] = fullest ?? [DEFAULT_NETWORK, 0]
 
   page.gauge('waypost_attachment_bytes', 'Storage that the attachments of all networks take.', [
-    ['', storedBytes],
+    ['', totalBytes],
   ])
-  page.gauge('waypost_attachment_limit_bytes', 'Storage that attachments may take.', [
+  page.gauge('waypost_attachment_fullest_bytes', 'Storage of the network with the most attachments.', [
+    [labels({ network }), fullestBytes],
+  ])
+  page.gauge('waypost_attachment_limit_bytes', "Storage that one network's attachments may take.", [
     ['', ATTACHMENTS_STORED_BYTES_MAX * scale],
   ])
 }

@@ -7,6 +7,7 @@ import { hashText } from './admission-context.ts'
 import { recordAdminRequest } from './audit.ts'
 import { BEARER, readBearer } from './bearer.ts'
 import type { EdgeContext } from './feature.ts'
+import { findUnlistedNetwork } from './middleware/enabled.ts'
 import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'
 import { refuse } from './refusal.ts'
 
@@ -42,7 +43,10 @@ export async function isAdminToken(c: EdgeContext, presented: string): Promise<b
 /**
  * True if the caller may see peers and rooms without the admin token. A development edge allows
  * this access, except for requests from public websites that the developer happens to visit.
+ *
+ * It covers only the listed networks, because viewing a network creates objects for it.
  */
 export function isViewOpen(c: EdgeContext): boolean {
-  return c.get('settings').NETWORK_VIEW === 'open' && !isPublicPageAtLocalEdge(c.req.raw)
+  const isOpen = c.get('settings').NETWORK_VIEW === 'open' && !isPublicPageAtLocalEdge(c.req.raw)
+  return isOpen && findUnlistedNetwork(c) === undefined
 }

@@ -14,9 +14,10 @@ import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
 /** The number of accounts that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8
 
-/** Returns the caller's account, marked with whether this request may use its reserve. */
+/** Returns the account of the user, or else of the address, marked with whether this request may use its reserve. */
 export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
-  const payer = await getPayerWithoutReserve(c.req.raw, c.env, userId)
+  const isLimitedUser = userId !== undefined && addressToLimit(c.req.raw, c.env) !== undefined
+  const payer = await (isLimitedUser ? getUserPayer(c, userId) : getAddressPayer(c.req.raw, c.env))
 
   // If a user's device is stolen, the thief can use up the user's budget. Requests that recover
   // from the theft may therefore also draw on a small reserve.
@@ -24,21 +25,13 @@ export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promis
 }
 
 /**
- * Returns the user's account if there is a user id, or else that of the client's address. A request
+ * Returns the account of the client's address. A request
  * that is exempt from rate limits, as in development, has no account, and its payer is `local`.
  */
-export async function getPayerWithoutReserve(
-  request: Request,
-  env: Env,
-  userId?: string,
-): Promise<Payer> {
+export async function getAddressPayer(request: Request, env: Env): Promise<Payer> {
   const address = addressToLimit(request, env)
   if (address === undefined) {
     return 'local'
-  }
-
-  if (userId !== undefined) {
-    return getUserPayer(env, userId)
   }
 
   return hashToPayer(env, accountNameFor(address))
@@ -68,7 +61,9 @@ function accountNameFor(address: string): string {
   return `payer at ${range} ${account}`
 }
 
-export const getUserPayer = (env: Env, userId: string) => hashToPayer(env, `payer named ${userId}`)
+export function getUserPayer(c: EdgeContext, userId: string): Promise<number> {
+  return hashToPayer(c.env, `payer named ${c.get('network')}/${userId}`)
+}
 
 /** The hash is keyed, so an attacker cannot choose a name that shares someone else's account. */
 async function hashToPayer(env: Env, name: string): Promise<number> {
@@ -81,12 +76,12 @@ async function hashToPayer(env: Env, name: string): Promise<number> {
  * the error `quota`.
  */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
-  await new Budget(c.env, Date.now).pay(await getPayer(c), cost)
+  await new Budget(c.env, c.get('network'), Date.now).pay(await getPayer(c), cost)
 }
 
 /** Like `pay`, for an optional write. Resolves to false if that must be skipped. */
 export async function tryToPay(c: EdgeContext, cost: Cost): Promise<boolean> {
-  const budget = new Budget(c.env, Date.now, (problem, error) => logFailure(problem)(error))
+  const budget = new Budget(c.env, c.get('network'), Date.now, (problem, error) => logFailure(problem)(error))
   return budget.tryToPay(await getPayer(c), cost)
 }
 
@@ -101,7 +96,7 @@ export async function paidWrite<Result>(
   write: () => Promise<Result>,
   hasStored: (result: Result) => boolean,
 ): Promise<Result> {
-  const budget = new Budget(c.env, Date.now)
+  const budget = new Budget(c.env, c.get('network'), Date.now)
   const payer = await getPayer(c)
   await budget.pay(payer, cost)
 

@@ -3,7 +3,7 @@
 // users who may join that room.
 
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
-import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
+import { DOCUMENT_SCOPE, isForNetwork } from '../../protocol/core/access/access.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin } from '../../protocol/core/room/upgrade-headers.ts'
@@ -65,14 +65,14 @@ export const documents: EdgeFeature = {
 /**
  * Called when the caller has been refused a room's document. The user may still have the document's
  * key from earlier, so we notify the features in the background, and one of them can withdraw it.
- * We skip that if the token is for another network, because the refusal then says nothing about the
- * user's access to this room.
+ * We skip that if the token is for another network, whose user is someone else even with the same id.
  */
 export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
   // `access` is what the application's `authorize` hook has granted. If the request was refused
   // before that, we still know what its token says.
-  const { userId, networks } = c.get('access') ?? c.get('tokenAccess') ?? {}
-  if (userId === undefined || room === undefined || !matches(networks, c.get('network'))) {
+  const access = c.get('access') ?? c.get('tokenAccess') ?? {}
+  const { userId } = access
+  if (userId === undefined || room === undefined || !isForNetwork(access, c.get('network'))) {
     return
   }
 

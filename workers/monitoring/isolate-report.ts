@@ -14,7 +14,7 @@ import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/rep
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
-import { getPayerWithoutReserve } from '../core/budget.ts'
+import { getAddressPayer } from '../core/budget.ts'
 import type { Env, Exchange } from '../core/feature.ts'
 import { getUnreportedCounts, takeUnreportedCounts } from '../core/metrics/counters.ts'
 import { logFailure } from '../core/metrics/log.ts'
@@ -96,7 +96,7 @@ function scheduleFlush({ request, env, context }: Exchange): void {
   const flush = async () => {
     // The report is charged to the storage budget of whoever made this request (its *payer*).
     // Looking that up fails only if the edge's settings are invalid.
-    const payer = await getPayerWithoutReserve(request, env).catch(() => UNATTRIBUTED_PAYER)
+    const payer = await getAddressPayer(request, env).catch(() => UNATTRIBUTED_PAYER)
 
     // Meanwhile, another timer or an operator's request may have sent the report.
     if (pendingReport === report) {

@@ -17,8 +17,8 @@ export async function refillReserveAndUnban(
   userId: string,
   refill: Refill,
 ): Promise<void> {
-  const budget = new Budget(c.env, Date.now)
-  const payer = await getUserPayer(c.env, userId)
+  const budget = new Budget(c.env, c.get('network'), Date.now)
+  const payer = await getUserPayer(c, userId)
   await budget.refillReserve(payer, refill)
 
   const entry = await getDirectoryShard(c, userId).entry(userId)

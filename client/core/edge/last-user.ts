@@ -2,13 +2,11 @@
 // the application's server is unreachable.
 
 import { identitiesIn } from '../identity/identity-manager.ts'
+import { formatUser, fromIdentityName } from '../identity/identity-name.ts'
 import { type Auth, lastUserKey, pageStorage } from './login-request.ts'
 
-/** Matches the result of `encodeURIComponent`, which turns a user id into an identity's name. */
-const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
-
 /**
- * A page keeps the user's id in `localStorage`. Node and workers have none, so there the last user
+ * Users are in the form of `formatUser` here. A page keeps the last one in `localStorage`. Node and workers have none, so there the last user
  * is the owner of the only stored identity.
  */
 export class LastUser {
@@ -27,17 +25,17 @@ export class LastUser {
     }
 
     const [only, ...others] = await identitiesIn(this.#directory).list()
-    const isUserId = only !== undefined && URI_COMPONENT.test(only.name)
-    return isUserId && others.length === 0 ? decodeURIComponent(only.name) : undefined
+    const user = only && others.length === 0 ? fromIdentityName(only.name) : undefined
+    return user && formatUser(user)
   }
 
-  set(userId: string): void {
-    this.#storage?.setItem(this.#key, userId)
+  set(user: string): void {
+    this.#storage?.setItem(this.#key, user)
   }
 
   /** Does nothing if another user has logged in since. */
-  forget(userId: string | undefined): void {
-    if (this.#storage?.getItem(this.#key) === userId) {
+  forget(user: string | undefined): void {
+    if (this.#storage?.getItem(this.#key) === user) {
       this.#storage?.removeItem(this.#key)
     }
   }

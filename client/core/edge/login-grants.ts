@@ -5,12 +5,13 @@
 import type { LoginGrant, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { leaseClockMs } from '../base/clock.ts'
+import { formatUser, type NetworkUser } from '../identity/identity-name.ts'
 import { type Auth, callLoginHandler, type LoginAnswer } from './login-handler.ts'
 
 export class LoginGrants {
   readonly #loginEnd = Promise.withResolvers<WaypostError>()
   readonly #auth: Auth
-  readonly #userId: string
+  readonly #user: NetworkUser
   readonly #clientClosed = new AbortController()
   readonly #grantListeners: ((grant: LoginGrant) => void)[] = []
   #latest: LoginGrant | undefined
@@ -20,9 +21,9 @@ export class LoginGrants {
   /** Why the last renewal failed. Cleared by the next grant. */
   #renewalError: WaypostError | undefined
 
-  constructor(auth: Auth, userId: string, firstGrant: LoginGrant | undefined) {
+  constructor(auth: Auth, user: NetworkUser, firstGrant: LoginGrant | undefined) {
     this.#auth = auth
-    this.#userId = userId
+    this.#user = user
 
     if (firstGrant !== undefined) {
       this.#store(firstGrant)
@@ -69,7 +70,7 @@ export class LoginGrants {
 
   /** Resolves to the handler's answer as it is, and changes nothing here. */
   callHandler(request: LoginRequest, signal?: AbortSignal): Promise<LoginAnswer> {
-    return callLoginHandler(this.#auth, { ...request, userId: this.#userId }, signal)
+    return callLoginHandler(this.#auth, { ...request, ...this.#user }, signal)
   }
 
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
@@ -142,9 +143,9 @@ export class LoginGrants {
     }
   }
 
-  /** Returns false if nobody is logged in, or if the grant is for another user. */
+  /** Returns false if nobody is logged in, or if the grant is for another user or network. */
   #isOwnGrant(answer: LoginAnswer): answer is LoginGrant {
-    return typeof answer !== 'string' && answer.userId === this.#userId
+    return typeof answer !== 'string' && formatUser(answer) === formatUser(this.#user)
   }
 
   /** Keeps the grant without its secrets, so that they do not stay in memory. */
@@ -178,6 +179,6 @@ export function loginEndedError(answer: LoginAnswer): WaypostError {
 
   const hint = 'Connect again.'
   return signedOutError(
-    new WaypostError('identity-conflict', 'another user has logged in', { hint }),
+    new WaypostError('identity-conflict', 'another user has logged in, or this one has moved to another network', { hint }),
   )
 }

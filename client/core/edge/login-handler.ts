@@ -1,6 +1,6 @@
 // Reads the answers of the application's login handler, which come from `backend.authorize()`.
 //
-// If a user is logged in, the answer is a *grant*, which has the user's id and a token.
+// If a user is logged in, the answer is a *grant*, which has the user's id and network, and a token.
 
 import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -99,7 +99,7 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
   }
 
   const body = (await readJson(response, signal)) as Partial<LoginGrant> | undefined
-  if (typeof body?.token !== 'string' || typeof body.userId !== 'string') {
+  if (![body?.token, body?.userId, body?.network].every((field) => typeof field === 'string')) {
     throw new Error('its response is not that of `backend.authorize()`')
   }
 

@@ -60,20 +60,20 @@ export function sendRequest(
 }
 
 export interface FirstRequest extends SentRequest {
-  /** The user who was last logged in on this device, if there is one. */
-  readonly lastUserId: string | undefined
+  /** The user who was last logged in on this device, if there is one, as `network/userId`. */
+  readonly previousUser: string | undefined
 }
 
 /** Asks who is logged in. */
 export function sendFirstRequest(
   auth: Auth,
   { secret, replace, signal: callerSignal }: ConnectOptions,
-  lastUserId: string | undefined,
+  previousUser: string | undefined,
 ): FirstRequest {
   // On a device where nobody has logged in before, we will probably need the secret from which the
   // user's identity is derived. Asking for it now saves a request. A page with its own secret
   // does not need it, and a replacement asks for a new one later.
-  const isNewDevice = lastUserId === undefined
+  const isNewDevice = previousUser === undefined
   const hasOwnSecret = secret !== undefined
   const isReplacingIdentity = replace?.identity === true
   const wantsSecret = isNewDevice && !hasOwnSecret && !isReplacingIdentity
@@ -81,7 +81,7 @@ export function sendFirstRequest(
 
   return {
     ...sendRequest(auth, { action: 'connect', wantsSecret }, callerSignal, timeoutMs),
-    lastUserId,
+    previousUser,
   }
 }
 
@@ -98,15 +98,15 @@ export function sendFirstRequestOfPage(
     return undefined
   }
 
-  const lastUserId = storage.getItem(lastUserKey(auth)) ?? undefined
-  return sendFirstRequest(auth, options, lastUserId)
+  const previousUser = storage.getItem(lastUserKey(auth)) ?? undefined
+  return sendFirstRequest(auth, options, previousUser)
 }
 
 export function pageStorage(): Storage | undefined {
   return typeof document === 'undefined' ? undefined : globalThis.localStorage
 }
 
-/** Returns the key under which `localStorage` has the id of the last user. */
+/** Returns the key under which `localStorage` has the last user. */
 export function lastUserKey(auth: Auth): string {
   return `waypost user ${typeof auth === 'string' ? auth : ''}`
 }

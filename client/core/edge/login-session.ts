@@ -11,6 +11,7 @@ import {
   NEEDS_LOGIN_TIME,
 } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { NetworkUser } from '../identity/identity-name.ts'
 import type { Login, NextSecrets } from '../identity/login.ts'
 import { LoginGrants, loginEndedError, signedOutError } from './login-grants.ts'
 import type { Auth } from './login-handler.ts'
@@ -18,7 +19,7 @@ import { LoginTokens } from './login-tokens.ts'
 
 interface SessionOptions {
   readonly auth: Auth
-  readonly userId: string
+  readonly user: NetworkUser
   /** True if the application's server derives the user's keys. */
   readonly hasServerSecret: boolean
   /** Undefined if the client starts offline. */
@@ -26,6 +27,7 @@ interface SessionOptions {
 }
 
 export class LoginSession implements Login {
+  readonly network: string
   readonly userId: string
   readonly hasServerSecret: boolean
   /** Supplies the tokens for the client's sockets and requests. */
@@ -34,10 +36,12 @@ export class LoginSession implements Login {
   readonly ended: Promise<WaypostError>
   readonly #grants: LoginGrants
 
-  constructor({ auth, userId, hasServerSecret, grant }: SessionOptions) {
+  constructor({ auth, user, hasServerSecret, grant }: SessionOptions) {
+    const { network, userId } = user
+    this.network = network
     this.userId = userId
     this.hasServerSecret = hasServerSecret
-    this.#grants = new LoginGrants(auth, userId, grant)
+    this.#grants = new LoginGrants(auth, { network, userId }, grant)
     this.tokens = new LoginTokens(this.#grants)
     this.ended = this.#grants.loginEnded
   }

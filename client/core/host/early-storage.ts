@@ -7,7 +7,6 @@
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -25,7 +24,7 @@ import { encryptedStorage } from '../identity/encrypted-storage.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
 import { openSuite } from '../identity/open-suite.ts'
 import { type Storage, storageOfFeature } from '../identity/storage.ts'
-import { predictIdentityName, willStartAs } from './expected-identity.ts'
+import { predictIdentityName, predictNetwork, willStartAs } from './expected-identity.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
@@ -132,7 +131,7 @@ async function decryptStorage(
   const identityStorage = await opening.finally(() => wipeSecrets(secrets))
 
   const identityId = peerIdText(id)
-  const { network = DEFAULT_NETWORK } = pending.options
+  const network = predictNetwork(pending)
   const { ended, stop } = watchIdentityEnd(browserDevice, database, name, identityId)
 
   return {

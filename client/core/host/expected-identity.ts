@@ -10,7 +10,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { allowsOfflineStart, awaitAnswer } from '../edge/login-handler.ts'
 import type { FirstRequest } from '../edge/login-request.ts'
 import type { PendingClient } from '../edge/pending-client.ts'
-import { toIdentityName } from '../identity/identity-name.ts'
+import { formatUser, parseUser, toIdentityName } from '../identity/identity-name.ts'
 import { storageOfKey } from '../identity/key-storage.ts'
 import { isOutdated } from '../identity/root-history.ts'
 import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
@@ -29,8 +29,8 @@ export async function predictIdentityName({
 
   // We expect the user who was last logged in on this device.
   if (loginRequest !== undefined) {
-    const { lastUserId } = loginRequest
-    return lastUserId === undefined ? undefined : toIdentityName(lastUserId)
+    const { previousUser } = loginRequest
+    return previousUser === undefined ? undefined : toIdentityName(parseUser(previousUser))
   }
 
   if (typeof identity === 'string') {
@@ -39,6 +39,14 @@ export async function predictIdentityName({
 
   const needsPassphrase = identity?.passphrase !== undefined
   return needsPassphrase ? undefined : identity?.name
+}
+
+/** With `auth`, we expect the network of the user who was last logged in on this device. */
+export function predictNetwork({ options, loginRequest }: PendingClient): string {
+  const previousUser = loginRequest?.previousUser
+  return previousUser === undefined
+    ? (options.network ?? DEFAULT_NETWORK)
+    : parseUser(previousUser).network
 }
 
 /**
@@ -79,7 +87,7 @@ async function willLogInAs(request: FirstRequest, id: PeerId): Promise<boolean> 
     }
 
     // The server does not always name the id of the user's identity.
-    const isLastUser = answer.userId === request.lastUserId
+    const isLastUser = formatUser(answer) === request.previousUser
     const isSameIdentity = (answer.id ?? id) === id
     return isLastUser && isSameIdentity
   } catch (error) {

@@ -22,6 +22,7 @@ import {
   peerjsShardIndex,
   toPeerjsSignal,
 } from '../../../protocol/compat/peerjs/signals.ts'
+import { networkOfRoom } from '../../../protocol/core/base/names.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
@@ -99,7 +100,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const budget = new Budget(this.env, Date.now, logFailure)
+    const budget = new Budget(this.env, networkOfRoom(this.ctx.id.name ?? ''), Date.now, logFailure)
     const isPaid = await budget.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''

@@ -5,6 +5,7 @@
 // that object, and `findDenial` compares it with what a request wants to do.
 
 import type { DeclaredClaims } from '../base/declarations.ts'
+import { DEFAULT_NETWORK, isNetworkName } from '../base/names.ts'
 import { SERVER_USER_ID } from './server-user.ts'
 
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
@@ -27,8 +28,11 @@ export interface Access {
   readonly loggedInAt?: Date | undefined
   /** JSON data that other members see as `peer.claims`. */
   readonly claims?: Readonly<DeclaredClaims> | undefined
-  /** The networks that the user may use, as names or as prefixes such as `team-*`. */
-  readonly networks?: readonly string[] | undefined
+  /**
+   * The only network in which this access is valid, such as that of the user's company. A closed
+   * edge serves it without any further setting. Default: 'default'.
+   */
+  readonly network?: string | undefined
   /** The rooms and topics that the user may join, as names or as prefixes such as `team-*`. */
   readonly rooms?: readonly string[] | undefined
   /**
@@ -87,6 +91,10 @@ const DATE: FieldRule = {
   expected: 'a Date',
   isValid: (value) => value instanceof Date && !Number.isNaN(value.getTime()),
 }
+const NETWORK: FieldRule = {
+  expected: 'the name of a network',
+  isValid: (value) => typeof value === 'string' && isNetworkName(value),
+}
 const STRING_LIST: FieldRule = { expected: 'a list of strings', isValid: isStringList }
 const RIGHTS_LIST: FieldRule = {
   expected: `a list of ${RIGHTS.join(', ')}`,
@@ -97,7 +105,7 @@ const FIELDS = new Map<string, FieldRule>([
   ['userId', { expected: 'a string', isValid: (value) => typeof value === 'string' }],
   ['loggedInAt', DATE],
   ['claims', { expected: 'an object', isValid: isPlainObject }],
-  ['networks', STRING_LIST],
+  ['network', NETWORK],
   ['rooms', STRING_LIST],
   ['documents', STRING_LIST],
   ['readOnly', STRING_LIST],
@@ -198,8 +206,8 @@ export function findDenial(
     return EXPIRED.access
   }
 
-  if (!matches(access.networks, network)) {
-    return 'the user may not use this network'
+  if (!isForNetwork(access, network)) {
+    return 'the user may not use this network; name it as `network` in the token'
   }
 
   if (room !== undefined && !matches(access.rooms, room)) {
@@ -215,6 +223,11 @@ export function findDenial(
   }
 
   return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`
+}
+
+/** An access that names no network is for the default one, and not for all of them. */
+export function isForNetwork(access: Access, network: string): boolean {
+  return (access.network ?? DEFAULT_NETWORK) === network
 }
 
 /**

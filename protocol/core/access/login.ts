@@ -25,6 +25,8 @@ export interface LoginRequest {
    * sends no secret, and answers with a grant for the real user.
    */
   readonly userId?: string | undefined
+  /** That user's network. The same id in another network is another user. */
+  readonly network?: string | undefined
   /** True if the device needs the identity's secret. With `replace`, it gets the new identity's. */
   readonly wantsSecret?: boolean | undefined
   /** With `add-user`, the user whom the page has not found in the directory. */
@@ -34,6 +36,8 @@ export interface LoginRequest {
 /** The body of a successful response: what the page needs to connect as this user. */
 export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents' | 'rights'> {
   readonly userId: string
+  /** The network to which the page connects. The token is valid in no other. */
+  readonly network: string
   readonly token: string
   /** The peer id of the user's current identity. It is absent until the user has enrolled. */
   readonly id?: string | undefined

@@ -41,6 +41,12 @@ export function noteAuthorizeHook(): void {
   hasAuthorizeHook = true
 }
 
+/** Lets a Durable Object tell whether the edge admits only users whom the application authorizes. */
+export function isClosedEdge(env: object): boolean {
+  const { TOKEN_SECRET, TOKEN_JWKS_URL } = env as Record<string, unknown>
+  return hasAuthorizeHook || Boolean(TOKEN_SECRET || TOKEN_JWKS_URL)
+}
+
 const hashOfSettings = memoized(ADMISSION_SETTINGS, (env: Readonly<Record<string, unknown>>) => {
   const values = JSON.stringify(ADMISSION_SETTINGS.map((name) => env[name] ?? ''))
   const digest = sha256(utf8(`waypost/1 admission ${values}`))

@@ -252,13 +252,13 @@ describe('on a closed edge', () => {
 
   it.each<[string, Access, Access]>([
     ['lobby', { rooms: ['lobby'], rights: ['join'] }, { rooms: ['other'] }],
-    ['lobby', { networks: ['default'] }, { rights: ['dht'] }],
+    ['lobby', { network: 'default' }, { rights: ['dht'] }],
     [
       'waypost/document:abc/key',
       { rooms: [], documents: ['abc'], rights: ['join'] },
       { documents: ['x'] },
     ],
-    ['waypost/document:abc', { networks: ['default'] }, { rights: ['dht'] }],
+    ['waypost/document:abc', { network: 'default' }, { rights: ['dht'] }],
     ['waypost/group/abc', { rooms: [], rights: ['join'] }, { rights: ['dht'] }],
     ['waypost/mesh', { rooms: [], rights: ['dht'] }, { rights: ['join'] }],
   ])('the room %s admits %j but not %j', async (room, allowed, refused) => {
@@ -386,7 +386,7 @@ describe("a route for another library's clients", () => {
     expect(
       await outcomeOf(
         rule,
-        await withToken({ networks: ['default'], rooms: ['lobby'], rights: ['join', 'send'] }),
+        await withToken({ network: 'default', rooms: ['lobby'], rights: ['join', 'send'] }),
       ),
     ).toBe(200)
 

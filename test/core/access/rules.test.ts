@@ -22,7 +22,8 @@ import {
 } from '../../../protocol/core/access/lease.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 
-const NEED: AccessNeed = { network: 'demo', right: 'join' }
+const NEED: AccessNeed = { network: 'default', right: 'join' }
+const OTHER_NETWORK = 'the user may not use this network; name it as `network` in the token'
 
 describe('an access', () => {
   const names = {
@@ -37,7 +38,7 @@ describe('an access', () => {
       userId: { valid: ['ada'], invalid: [1], expected: 'a string' },
       loggedInAt: date,
       claims: { valid: [{ a: 1 }], invalid: [[], null, 'a'], expected: 'an object' },
-      networks: names,
+      network: { valid: ['a'], invalid: [['a'], 'a*', '', null], expected: 'the name of a network' },
       rooms: names,
       documents: names,
       readOnly: names,
@@ -79,8 +80,9 @@ describe('an access', () => {
     [{}, { room: 'a', document: 'd' }, undefined],
     [{ expiresAt: new Date(1_001) }, {}, undefined],
     [{ expiresAt: new Date(1_000) }, {}, EXPIRED.access],
-    [{ networks: ['demo'] }, {}, undefined],
-    [{ networks: ['other'] }, {}, 'the user may not use this network'],
+    [{ network: 'demo' }, { network: 'demo' }, undefined],
+    [{ network: 'demo' }, {}, OTHER_NETWORK],
+    [{}, { network: 'demo' }, OTHER_NETWORK],
     [{ rooms: ['a'], documents: [] }, { room: 'a' }, undefined],
     [
       { rooms: ['a'] },

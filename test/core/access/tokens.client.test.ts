@@ -52,7 +52,7 @@ const signed = (alg: 'HS256' | keyof typeof keys, payload: JWTPayload) => () =>
     .sign(alg === 'HS256' ? utf8(TOKEN_SECRET) : keys[alg].privateKey)
 
 it.each([
-  ['the exact room name', ours({ rooms: ['team-7'], networks: ['default'] })],
+  ['the exact room name', ours({ rooms: ['team-7'], network: 'default' })],
   ['a room prefix', ours({ rooms: ['team-*'] })],
   ['an HS256 signature from another library', signed('HS256', { exp })],
   ['an ES256 signature', signed('ES256', { exp, aud: 'waypost' })],
@@ -64,7 +64,7 @@ it.each([
 it.each([
   ['no content', () => '', 'needs a token'],
   ['access to other rooms only', ours({ rooms: ['team', 'team-70', 'x*'] }), 'not join'],
-  ['access to another network only', ours({ networks: ['other'] }), 'this network'],
+  ['access to another network only', ours({ network: 'other' }), 'this network'],
   ['no right to join', ours({ rights: ['mail'] }), "right 'join'"],
   ['an expiry in the past', ours({ expiresAt: new Date(1e12) }), 'expired'],
   ['no expiry', signed('HS256', {}), '`exp`'],

@@ -30,7 +30,7 @@ const signed = (payload: JWTPayload, secret = TOKEN_SECRET, alg = 'HS256') =>
 describe('a token that is signed with TOKEN_SECRET', () => {
   it('grants the access that it describes', async () => {
     const lists = {
-      networks: ['n'],
+      network: 'n',
       rooms: ['r'],
       documents: ['d'],
       readOnly: ['o'],

@@ -2,14 +2,14 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { getPayerWithoutReserve } from '../../../workers/core/budget.ts'
+import { getAddressPayer } from '../../../workers/core/budget.ts'
 import type { Env } from '../../../workers/core/feature.ts'
 
 /** Counts the different payers among 256 addresses. */
 async function payersOf(addressAt: (index: number) => string): Promise<number> {
   const payers = Array.from({ length: 256 }, (_, index) => {
     const headers = { 'CF-Connecting-IP': addressAt(index) }
-    return getPayerWithoutReserve(
+    return getAddressPayer(
       new Request('https://edge.example', { headers }),
       env as unknown as Env,
     )

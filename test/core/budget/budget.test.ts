@@ -3,10 +3,9 @@
 import { describe, expect, it } from 'vitest'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import {
-  DEPLOYMENT_BUDGET,
+  NETWORK_BUDGET,
   PAYER_BUDGET,
-  STORED_BYTES_MAX,
-} from '../../../protocol/core/edge/budget/limits.ts'
+  STORED_BYTES_MAX, readScales, type ScaleSettings } from '../../../protocol/core/edge/budget/limits.ts'
 import {
   type Amount,
   type Cost,
@@ -33,7 +32,7 @@ function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
 
 describe('the ledger', () => {
   it('refuses a payer that has used up its daily budget, and still serves other payers', () => {
-    const ledger = new Ledger(1)
+    const ledger = new Ledger(readScales({}))
     expect(drain(ledger, 1, WRITE, DAY_MS)).toEqual({
       grants: PAYER_BUDGET.rows / 3,
       exhausted: expect.stringContaining('this address'),
@@ -42,21 +41,28 @@ describe('the ledger', () => {
     expect(ledger.describeExhausted(DAY_MS)).toBeUndefined()
   })
 
-  it('refuses everyone until the next day once the deployment’s budget is reached, even after a restart', () => {
-    const ledger = new Ledger(1)
+  it('gives a payer no more when only the budget of the network is raised', () => {
+    const grantsWith = (settings: ScaleSettings) => drain(new Ledger(readScales(settings)), 1, WRITE, DAY_MS).grants
+
+    expect(grantsWith({ BUDGET_SCALE: '20' })).toBe(grantsWith({}))
+    expect(grantsWith({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '2' })).toBe(2 * grantsWith({}))
+  })
+
+  it('refuses everyone until the next day once the network’s budget is reached, even after a restart', () => {
+    const ledger = new Ledger(readScales({}))
     for (let payer = 0; payer < 100; payer++) {
       drain(ledger, payer, WRITE, DAY_MS)
     }
 
-    expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
-    const restarted = new Ledger(1, ledger.state)
-    expect(restarted.describeExhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
-    expect(new Ledger(2, ledger.state).describeExhausted(2 * DAY_MS - 1)).toBeUndefined()
+    expect(ledger.state.total.rows).toBeLessThanOrEqual(NETWORK_BUDGET.rows)
+    const restarted = new Ledger(readScales({}), ledger.state)
+    expect(restarted.describeExhausted(2 * DAY_MS - 1)).toContain('of this network is used up')
+    expect(new Ledger(readScales({}, 2), ledger.state).describeExhausted(2 * DAY_MS - 1)).toBeUndefined()
     expect(restarted.describeExhausted(2 * DAY_MS)).toBeUndefined()
   })
 
   it('stays within the storage limit and has capacity left every day, even if ten addresses store all they can for a year', () => {
-    const ledger = new Ledger(1)
+    const ledger = new Ledger(readScales({}))
     const large = { rows: 2, bytes: 500_000, retentionDays: 180 }
 
     for (let day = 1; day <= 365; day++) {
@@ -76,7 +82,7 @@ describe('the ledger', () => {
   })
 
   it('reports that storage is nearly full when that reduces the budget, and restores the full budget when data is released', () => {
-    const ledger = new Ledger(1)
+    const ledger = new Ledger(readScales({}))
     const large = { rows: 2, bytes: 100_000, retentionDays: 180 }
 
     for (let day = 1; day <= 20; day++) {
@@ -99,15 +105,15 @@ describe('allowances', () => {
   /** Advances the clock to a new day, so that the isolate starts without any allowances. */
   function start() {
     nowMs += DAY_MS
-    const [ledger, calls] = [new Ledger(1), { count: 0 }]
+    const [ledger, calls] = [new Ledger(readScales({})), { count: 0 }]
     const run = async (_: string, args: readonly unknown[]) => {
       calls.count++
-      return ledger.draw(...(args as [number, Cost, Amount]), nowMs)
+      return ledger.draw(...(args.slice(1) as [number, Cost, Amount]), nowMs)
     }
 
     return {
       calls,
-      newBudget: () => new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, () => nowMs),
+      newBudget: () => new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, 'default', () => nowMs),
     }
   }
 
@@ -168,7 +174,7 @@ it("recognises our quota errors and Cloudflare's, even when they are wrapped in 
 })
 
 it('reports how far the budgets of payers have shrunk', () => {
-  const ledger = new Ledger(1)
+  const ledger = new Ledger(readScales({}))
   drain(ledger, 0, WRITE, 0)
   expect(ledger.payerShare(0)).toBe(1)
 
@@ -190,6 +196,7 @@ it('logs a failure of the budget service that its caller does not see', async ()
   const logged: unknown[] = []
   const budget = new Budget(
     env,
+    'default',
     () => 0,
     (_, error) => logged.push(error),
   )

@@ -1,7 +1,7 @@
 // Tests that heavy payers cannot use up the day's budget for light ones.
 
 import { expect, it } from 'vitest'
-import { DEPLOYMENT_BUDGET } from '../../../protocol/core/edge/budget/limits.ts'
+import { NETWORK_BUDGET, readScales } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Cost, Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
 
 const MANY_ROWS: Cost = { rows: 9, bytes: 0, retentionDays: 1 }
@@ -33,7 +33,7 @@ it.each([
   ({ attackers, scale, lightUsers }) => {
     for (const order of ['one by one', 'in turns']) {
       for (const cost of [MANY_ROWS, MANY_BYTES]) {
-        const ledger = new Ledger(scale)
+        const ledger = new Ledger({ network: scale, payer: scale })
         attack(ledger, attackers, cost, order)
 
         for (let user = 0; user < lightUsers; user++) {
@@ -47,19 +47,19 @@ it.each([
 )
 
 it('grants the whole budget to enough light users', () => {
-  const ledger = new Ledger(1)
+  const ledger = new Ledger(readScales({}))
 
   attack(ledger, 1_000, MANY_ROWS, 'in turns')
 
-  expect(ledger.state.total.rows).toBe(DEPLOYMENT_BUDGET.rows)
+  expect(ledger.state.total.rows).toBe(NETWORK_BUDGET.rows)
 })
 
 it('tells a heavy payer why its budget is smaller than usual', () => {
-  const ledger = new Ledger(1)
+  const ledger = new Ledger(readScales({}))
 
   attack(ledger, 12, MANY_ROWS, 'in turns')
 
   expect(ledger.draw(0, MANY_ROWS, NOTHING, 0)).toEqual({
-    exhausted: expect.stringMatching(/this address or user.*the edge's own is running out/),
+    exhausted: expect.stringMatching(/this address or user.*the network's own is running out/),
   })
 })

@@ -3,10 +3,9 @@
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import {
-  DEPLOYMENT_RESERVE,
+  NETWORK_RESERVE,
   PAYER_RESERVE,
-  REFILLS_PER_DAY,
-} from '../../../protocol/core/edge/budget/limits.ts'
+  REFILLS_PER_DAY, readScales } from '../../../protocol/core/edge/budget/limits.ts'
 import { Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
 import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 
@@ -24,7 +23,7 @@ function drain(ledger: Ledger, payer: Payer, nowMs = 0): number {
 }
 
 function exhaustedLedger(): Ledger {
-  const ledger = new Ledger(1)
+  const ledger = new Ledger(readScales({}))
   for (let payer = 100; ledger.describeExhausted(0) === undefined; payer++) {
     drain(ledger, payer)
   }
@@ -33,7 +32,7 @@ function exhaustedLedger(): Ledger {
   return ledger
 }
 
-it("is untouched by ordinary writes, even once the deployment's budget is used up", () => {
+it("is untouched by ordinary writes, even once the network's budget is used up", () => {
   const ledger = exhaustedLedger()
 
   expect(drain(ledger, 1)).toBe(0)
@@ -59,13 +58,13 @@ it('is limited for all payers together, until the next day', () => {
   const payers = Array.from({ length: 20 }, (_, payer) => withReserve(payer))
 
   expect(payers.reduce<number>((sum, payer) => sum + drain(ledger, payer), 0)).toBe(
-    DEPLOYMENT_RESERVE.rows,
+    NETWORK_RESERVE.rows,
   )
   drain(ledger, 1, DAY_MS)
   expect(drain(ledger, withReserve(1), DAY_MS)).toBe(PAYER_RESERVE.rows)
 })
 
-/** Returns a ledger in which strangers have used up the deployment's budget and its reserve. */
+/** Returns a ledger in which strangers have used up the network's budget and its reserve. */
 function emptyLedger(): Ledger {
   const ledger = exhaustedLedger()
   for (let payer = 100; payer < 120; payer++) {
@@ -75,7 +74,7 @@ function emptyLedger(): Ledger {
   return ledger
 }
 
-it("gives logins nothing beyond the deployment's reserve, and says that it is used up", () => {
+it("gives logins nothing beyond the network's reserve, and says that it is used up", () => {
   const ledger = emptyLedger()
 
   for (let sparedLoginMs = 1; sparedLoginMs <= 8; sparedLoginMs++) {

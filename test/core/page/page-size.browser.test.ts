@@ -73,7 +73,7 @@ function hidePostQuantum(): void {
 async function expectEarlyJoin(app: ChatPage, page: Page, options: object): Promise<void> {
   const secret = await createIdentitySecret(TOKEN_SECRET, { userId: 'ada' })
   await page.route(/\/login$/, (route) =>
-    route.fulfill({ json: { userId: 'ada', token: 't', secret } }),
+    route.fulfill({ json: { userId: 'ada', network: 'default', token: 't', secret } }),
   )
   await page.route(/\/assets\/core-/, () => {})
 

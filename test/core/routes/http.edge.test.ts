@@ -50,6 +50,7 @@ describe('GET /health', () => {
         rowsToday: expect.any(Number),
         bytesToday: expect.any(Number),
         storedBytes: expect.any(Number),
+        lowNetworks: [],
       },
       objects: Object.fromEntries(
         CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }]),

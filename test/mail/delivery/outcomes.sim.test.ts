@@ -274,7 +274,7 @@ it('rejects mail while the disk is full, and goes on afterwards', async () => {
 })
 
 it('delivers a large backlog that an urgent message overtakes, while its sender is offline', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: '20' })
+  const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
   const backlog = numbers(MAIL_SKIPPED_KEYS_MAX + 10)
   await bob.tab.close()
   await ada.send(backlog)
@@ -333,7 +333,7 @@ it("clears a replaced device's mailbox at the next attempt if the first has fail
 })
 
 it('keeps a bounded amount of handled mail in a tab without a listener', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: '20' })
+  const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
   const idle = await bob.device.open()
   await ada.send(numbers(1_050), { timeoutMs: 4 * MINUTE })
   await team.until(() => bob.received.length === 1_050)
@@ -491,7 +491,7 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   const capacity = count * 0.75
   const { team, ada, bob } = await start({
     TEST_MAILBOX_MESSAGES_MAX: String(count),
-    BUDGET_SCALE: '20',
+    BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20',
   })
   const bytesBefore = ada.device.disk.bytes
   await bob.tab.close()
@@ -565,7 +565,7 @@ it('lets mail pass a flood for a channel without a listener, and fails its exces
 })
 
 it('refuses nothing from a full inbox while the application listens for no mail', async () => {
-  const { team, ada, bob } = await start({ BUDGET_SCALE: 10 })
+  const { team, ada, bob } = await start({ BUDGET_SCALE: 10, USER_BUDGET_SCALE: 10 })
   await bob.tab.close()
   await ada.send(numbers(1_100), { timeoutMs: 4 * MINUTE })
 

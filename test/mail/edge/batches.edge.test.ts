@@ -103,7 +103,8 @@ it('draws exactly the cost of a batch from the budget, and refunds the envelopes
     freezeClock()
     const ledger = serviceClient<BudgetService>(env as unknown as ServiceEnv, 'budget')
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
-    const before = (await ledger.status()).today.bytes
+    const readBytesToday = async () => (await ledger.status({ withUsage: true })).usage?.today.bytes ?? 0
+    const before = await readBytesToday()
     const headers = { 'CF-Connecting-IP': '203.0.113.69' }
 
     for (const { owner, puts } of [first, second]) {
@@ -117,7 +118,7 @@ it('draws exactly the cost of a batch from the budget, and refunds the envelopes
 
       // Separate draws would have added advances. The refund for the first batch pays for the
       // second.
-      expect((await ledger.status()).today.bytes - before).toBe(
+      expect((await readBytesToday()) - before).toBe(
         7 * envelopeCost(newEnvelope().length, 0, 0).bytes,
       )
     }

@@ -219,8 +219,8 @@ const CLOSED_EDGE: readonly Row[] = [
   ['the token of a revoked user', user({ userId: 'revoked' }), PUBLIC],
   ['a token without limits', user({}), OF_USERS],
   ['a pass for another network', { pass: [PEER, 'other'], access: {} }, [...PUBLIC, 'compat']],
-  ['a token for another network', user({ networks: ['other'] }), PUBLIC],
-  ['a token for this network', user({ networks: ['def*'] }), OF_USERS],
+  ['a token for another network', user({ network: 'other' }), PUBLIC],
+  ['a token for this network', user({ network: 'default' }), OF_USERS],
   ['a token for these rooms', user({ rooms: NAMES }), OF_USERS],
   [
     'a token for other rooms',
@@ -400,7 +400,7 @@ describe('access table, with an authorize hook', () => {
       Object.fromEntries(fields.map((name) => [name, undefined])),
     )
     await expectAdmitted(probe, user(limited), admitted)
-    await expectAdmitted(probe, user({ networks: ['other'] }), PUBLIC)
+    await expectAdmitted(probe, user({ network: 'other' }), PUBLIC)
     await expectAdmitted(probe, user({ readOnly: NAMES }), except('compat'))
   })
 })

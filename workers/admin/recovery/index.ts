@@ -23,6 +23,7 @@ import {
   type RecoveryRequest,
   type StorageState,
 } from '../../../protocol/admin/recovery/pages.ts'
+import { DEFAULT_NETWORK, networkOfRoom } from '../../../protocol/core/base/names.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
@@ -209,7 +210,8 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
   // Restored data occupies storage, so we charge it to the budget.
   const { binding = '', name = '' } = c.req.query()
   if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeName({ binding, name }))) {
-    await serviceClient<BudgetService>(c.env, 'budget').recordRestored(content.length)
+    const network = networkOfRoom(name) || DEFAULT_NETWORK
+    await serviceClient<BudgetService>(c.env, 'budget').recordRestored(network, content.length)
   }
 
   return c.json({ outcome })

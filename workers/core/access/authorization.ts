@@ -25,7 +25,7 @@ import type { AuthorizeRequest, EdgeContext } from '../feature.ts'
 import type { RequestRefusal } from '../refusal.ts'
 import { Denial } from './denial.ts'
 import { getLocalAccess } from './local-requests.ts'
-import { TOKEN_REVOKED, verifyToken } from './token.ts'
+import { verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
 
@@ -174,11 +174,6 @@ async function verifyTokenOnce(
   }
 
   return access
-}
-
-/** Returns true if the request that met with this denial had a token with a valid signature. */
-export function hadGenuineToken(c: EdgeContext, denial: Denial): boolean {
-  return c.get('tokenAccess') !== undefined || denial.reason === TOKEN_REVOKED
 }
 
 /** The application's hook has the last word. Without a hook, the token's access stands. */

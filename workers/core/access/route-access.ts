@@ -5,6 +5,7 @@
 // one. Any other edge asks the application, which answers with a signed token, a hook, or both. Its
 // decision is recorded in a *lease*, which a socket carries to its Durable Object.
 
+import { isForNetwork } from '../../../protocol/core/access/access.ts'
 import type { Lease } from '../../../protocol/core/access/lease.ts'
 import type { Pass } from '../../../protocol/core/admission/pass.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
@@ -19,12 +20,14 @@ import type { EdgeContext, PeerRule, Route } from '../feature.ts'
 import { findBan, findRevocation } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
 import { NO_LABELS } from '../metrics/prometheus.ts'
+import { findUnlistedNetwork } from '../middleware/enabled.ts'
 import { takePeerToken } from '../middleware/rate-limit.ts'
 import { type RequestRefusal, refuseWith } from '../refusal.ts'
-import { accessMode, hadGenuineToken, issueLease, UNEXPECTED_TOKEN } from './authorization.ts'
+import { accessMode, issueLease, UNEXPECTED_TOKEN } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 import { Denial } from './denial.ts'
 import { admitServer } from './server-credential.ts'
+import { TOKEN_REVOKED } from './token.ts'
 
 /**
  * Returns a refusal if access is denied. If access is granted, returns undefined and records the
@@ -164,11 +167,9 @@ async function refuseDenied(
     return { status: 403, code: 'token-expired', message: reason, detail: reason }
   }
 
-  // `onDenied` calls Durable Objects, which strangers must not be able to trigger at will. If the
-  // edge requires tokens, we call it only for a token with a valid signature. Each call also counts
-  // against the peer's rate limit.
-  const isStranger = accessMode(c) === 'token' && !hadGenuineToken(c, denial)
-  if (onDenied !== undefined && !isStranger) {
+  // `onDenied` calls Durable Objects, which strangers must not be able to trigger at will. Each call
+  // also counts against the peer's rate limit.
+  if (onDenied !== undefined && !isStranger(c, denial)) {
     const limitRefusal = await checkRateLimitAndBan(c, peer)
     if (limitRefusal === undefined) {
       onDenied(c)
@@ -176,6 +177,18 @@ async function refuseDenied(
   }
 
   return { status: 403, code: 'not-allowed', message: reason, detail: reason }
+}
+
+/** True if nothing suggests that a caller who was denied has ever been admitted to this network. */
+function isStranger(c: EdgeContext, denial: Denial): boolean {
+  const access = c.get('access') ?? c.get('tokenAccess')
+  if (access !== undefined) {
+    return !isForNetwork(access, c.get('network'))
+  }
+
+  // A hook's refusal and a revoked token name no network, so this one could be invented.
+  const mayBeFormerUser = accessMode(c) === 'hook' || denial.reason === TOKEN_REVOKED
+  return !mayBeFormerUser || findUnlistedNetwork(c) !== undefined
 }
 
 async function checkRateLimitAndBan(

@@ -77,12 +77,12 @@ export async function verifyToken(
 
 /** Returns the access that a verified token grants, or a denial if its claims are invalid. */
 function toAccess(payload: JWTPayload): Access | Denial {
-  const { sub: userId, claims, networks, rooms, documents, readOnly, rights } = payload
+  const { sub: userId, claims, network, rooms, documents, readOnly, rights } = payload
   const access = {
     userId,
     loggedInAt: toDate(payload.loggedInAt),
     claims,
-    networks,
+    network,
     rooms,
     documents,
     readOnly,

@@ -6,6 +6,7 @@
 
 import { matches } from '../../../protocol/core/access/access.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
+import { accessMode } from '../access/authorization.ts'
 import { exportedFeatures, exportLine } from '../exported-features.ts'
 import type { EdgeContext } from '../feature.ts'
 import { OPTIONAL_FEATURES } from '../optional-features.ts'
@@ -63,22 +64,29 @@ function refuseWithAdvice(c: EdgeContext, code: string, message: string): Respon
   return refuse(c, 403, code, message, { detail: message })
 }
 
-function isServed(patterns: readonly string[], network: string): boolean {
-  return network === DEFAULT_NETWORK || matches(patterns, network)
-}
-
 /**
- * Refuses a request that names a network which this edge does not serve. Each network has its own
- * objects and limits, so an attacker could otherwise multiply those limits by inventing names. The
- * routes themselves refuse invalid names.
+ * Returns a network that the request names, and that the setting NETWORKS does not list. The routes
+ * themselves refuse invalid names.
  */
-export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
+export function findUnlistedNetwork(c: EdgeContext): string | undefined {
   const { NETWORKS } = c.get('settings')
   const fromRoute = c.get('route')?.network?.(c) ?? DEFAULT_NETWORK
   const fromQuery = c.req.queries('network') ?? []
 
-  const isUnlisted = (network: string) => !isServed(NETWORKS, network) && isNetworkName(network)
-  const unlisted = [fromRoute, ...fromQuery].find(isUnlisted)
+  return [fromRoute, ...fromQuery].find(
+    (network) => network !== DEFAULT_NETWORK && !matches(NETWORKS, network) && isNetworkName(network),
+  )
+}
+
+/**
+ * Refuses a request for a network that an open edge does not list. Each network has its own objects
+ * and limits, so an attacker could otherwise multiply those limits by inventing names.
+ *
+ * A closed edge needs no list, because its access checks admit a user to only one network. So its
+ * public routes accept any name, and must never call an object of the network that they are given.
+ */
+export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
+  const unlisted = accessMode(c) === 'open' ? findUnlistedNetwork(c) : undefined
   if (unlisted === undefined) {
     return undefined
   }

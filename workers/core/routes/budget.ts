@@ -10,9 +10,10 @@ import { getBody } from '../validation.ts'
 const Stored = s.object({ storedBytes: s.count })
 
 export const budgetRoute: Route = {
-  summary: 'Lower the total of stored bytes that the budgets count',
+  summary: 'Lower the total of stored bytes that the budget of a network counts',
   access: 'admin',
   priority: 'critical',
+  query: { network: s.networkName },
   body: s.json(
     'The number of bytes that are actually stored. A number above the current total has no effect',
     Stored,
@@ -23,13 +24,7 @@ export const budgetRoute: Route = {
     const budget = serviceClient<BudgetService>(c.env, 'budget')
     const actual = getBody(c, Stored)
 
-    const counted = await budget.status()
-    const excess = counted.storedBytes - actual.storedBytes
-    if (excess > 0) {
-      await budget.release(excess)
-    }
-
-    const { storedBytes } = await budget.status()
+    const storedBytes = await budget.lowerStoredBytes(c.get('network'), actual.storedBytes)
     return c.json({ storedBytes })
   },
 }

@@ -3,6 +3,7 @@
 // also probes one object of each class and reports budget usage. Either way, it says whether this
 // isolate has just refused requests to protect itself.
 
+import { plural } from '../../../protocol/core/base/format.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import type { BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
@@ -51,7 +52,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       budget: s.optional(
         s.described(
           'Included only for requests with the admin token',
-          s.object({ rowsToday: s.count, bytesToday: s.count, storedBytes: s.count }),
+          s.object({ rowsToday: s.count, bytesToday: s.count, storedBytes: s.count, lowNetworks: s.described('The networks besides `default` whose budget is running out', s.list(s.networkName)) }),
         ),
       ),
     },
@@ -94,6 +95,7 @@ interface BudgetUsage {
   readonly rowsToday: number
   readonly bytesToday: number
   readonly storedBytes: number
+  readonly lowNetworks: readonly string[]
 }
 
 async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> {
@@ -110,7 +112,7 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
     return refusal
   }
 
-  const [budgetCheck, probes] = await Promise.all([checkBudget(c), probeClasses(c, classes)])
+  const [budgetCheck, probes] = await Promise.all([checkBudget(c, { withUsage: true }), probeClasses(c, classes)])
 
   const objects: Record<string, ProbeReport> = {}
   for (const { name, status, latencyMs, reason } of probes) {
@@ -128,8 +130,8 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
   })
 }
 
-function describeUsage({ today, storedBytes }: BudgetStatus): BudgetUsage {
-  return { rowsToday: today.rows, bytesToday: today.bytes, storedBytes }
+function describeUsage({ usage, lowNetworks }: BudgetStatus): BudgetUsage | undefined {
+  return usage && { rowsToday: usage.today.rows, bytesToday: usage.today.bytes, storedBytes: usage.storedBytes, lowNetworks }
 }
 
 /** Builds the response from the deciding check and this isolate's recent load shedding. */
@@ -146,9 +148,15 @@ function respond(c: EdgeContext, result: CheckResult<unknown>, details: HealthDe
   return c.json(body, status === 'ok' ? 200 : 503)
 }
 
+/** One customer's budget does not make the edge unhealthy, and only the admin learns its name. */
 function budgetWarning(status: BudgetStatus | undefined): string | undefined {
-  if (status === undefined || status.payerShare >= 1) {
+  if (status === undefined) {
     return undefined
+  }
+
+  if (status.payerShare >= 1) {
+    const count = status.lowNetworks.length
+    return count === 0 ? undefined : `the storage budget of ${plural(count, 'network')} is running out or used up; the admin token shows which`
   }
 
   const percent = Math.floor(100 * status.payerShare)

@@ -10,7 +10,7 @@ import {
 } from '../../../protocol/core/admission/limits.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
-import { BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
+import { BUDGET_SCALE_SETTING, USER_BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
 import { SOCKETS_PER_ADDRESS_SETTING } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import { type NamedEdge, parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
@@ -60,7 +60,7 @@ function allowListRule(names: string): string {
 const STUN_URLS = ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478']
 
 const networksSetting = text<readonly string[]>(
-  'Networks to serve in addition to `default`, separated by commas. `team-*` matches a prefix, and `*` allows any name',
+  'Networks that an open edge serves in addition to `default`, separated by commas. `team-*` matches a prefix, and `*` allows any name. A closed edge serves [any network that a token names](guides/customers.md)',
   {
     default: '',
     requirement:
@@ -119,6 +119,7 @@ export const SETTINGS = {
 
   // Protection against abuse.
   BUDGET_SCALE: BUDGET_SCALE_SETTING,
+  USER_BUDGET_SCALE: USER_BUDGET_SCALE_SETTING,
   // Many users in an office or on a mobile network can share one address. A page makes four
   // requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rateSetting(

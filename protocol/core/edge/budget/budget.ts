@@ -1,4 +1,4 @@
-// Charges the writes of the Worker and the Durable Objects to the storage budgets. The totals are
+// Charges the writes of the Worker and the Durable Objects to the storage budgets. Each network's totals are
 // kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request to the
 // ledger for part of a budget.
 //
@@ -8,6 +8,7 @@
 //
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { SerialQueue } from '../../base/promises.ts'
 import { type Remote, type ServiceEnv, serviceClient } from '../service-object.ts'
 import { Allowance } from './allowance.ts'
@@ -26,34 +27,47 @@ import { isAccount, type PackedAccount, type Payer, splitAccount } from './payer
 import { findQuotaProblem, quotaError } from './quota.ts'
 
 export interface BudgetStatus {
-  /** Describes the budget that has run out, if any. */
+  /** Describes the budget of the default network that has run out, if any. */
   readonly exhausted: string | undefined
-  /** The fraction of its usual budget that a payer gets at the moment. */
+  /** The fraction of its usual budget that a payer in the default network gets at the moment. */
   readonly payerShare: number
-  /** The total granted to the whole deployment today. */
+  /** The other networks whose payers get less than usual, because their budget is running out. */
+  readonly lowNetworks: readonly string[]
+  /** Present only if it was requested. */
+  readonly usage?: BudgetUsage | undefined
+}
+
+/** The sum over all networks. */
+export interface BudgetUsage {
   readonly today: Amount
   readonly storedBytes: number
 }
 
-/** The remote interface of `Ledger` (machine.ts), which documents these methods. */
+/** The remote interface of the networks' ledgers. `Ledger` (machine.ts) documents the methods. */
 export interface BudgetService {
-  draw(payer: PackedAccount, cost: Cost, advance: Amount): Draw
-  refillReserve(accountId: number, refill: Refill): void
-  release(bytes: number): void
-  recordRestored(bytes: number): void
-  status(): BudgetStatus
+  draw(network: string, payer: PackedAccount, cost: Cost, advance: Amount): Draw
+  refillReserve(network: string, accountId: number, refill: Refill): void
+  release(network: string, bytes: number): void
+  recordRestored(network: string, bytes: number): void
+  /** Lowers the total of stored bytes to this number if it is higher, and returns the new total. */
+  lowerStoredBytes(network: string, bytes: number): number
+  /** The usage takes a row of storage to read for each network. */
+  status(options?: { readonly withUsage: boolean }): BudgetStatus
 }
 
 type LogFailure = (problem: string, error: unknown) => void
+
+/** Beyond this number, an isolate forgets its oldest allowance, which wastes what was left of it. */
+const ALLOWANCES_MAX = 16_384
 
 /**
  * Allowances are shared by all requests and objects in this isolate, so they often survive an
  * object's hibernation.
  */
-const isolateState = { day: 0, allowances: new Map<string, Allowance>() }
+const isolateState = { day: 0, allowances: new BoundedMap<string, Allowance>(ALLOWANCES_MAX) }
 
 /**
- * Pays for the writes of one request or one object.
+ * Pays for the writes of one request or one object, from the budgets of its network.
  *
  * @example
  * await budget.pay(payer, { rows: 2, bytes: value.length, retentionDays: 30 })
@@ -61,6 +75,7 @@ const isolateState = { day: 0, allowances: new Map<string, Allowance>() }
  */
 export class Budget {
   readonly #service: Remote<BudgetService>
+  readonly #network: string
   readonly #nowMs: () => number
   readonly #logFailure: LogFailure | undefined
   /**
@@ -70,8 +85,9 @@ export class Budget {
   readonly #payments = new SerialQueue()
 
   /** `tryToPay`, `payInOrder` and `release` need `logFailure` for errors that they do not throw. */
-  constructor(env: ServiceEnv, nowMs: () => number, logFailure?: LogFailure) {
+  constructor(env: ServiceEnv, network: string, nowMs: () => number, logFailure?: LogFailure) {
     this.#service = serviceClient<BudgetService>(env, 'budget')
+    this.#network = network
     this.#nowMs = nowMs
     this.#logFailure = logFailure
   }
@@ -166,12 +182,12 @@ export class Budget {
     }
 
     return this.#service
-      .release(bytes)
+      .release(this.#network, bytes)
       .catch((error: unknown) => this.#logFailure?.('deleted bytes could not be released', error))
   }
 
   refillReserve(accountId: number, refill: Refill): Promise<void> {
-    return this.#service.refillReserve(accountId, refill)
+    return this.#service.refillReserve(this.#network, accountId, refill)
   }
 
   /**
@@ -195,7 +211,7 @@ export class Budget {
     const { missing, advance } = shortfall
     const missingCost = { ...missing, retentionDays: cost.retentionDays }
 
-    return this.#service.draw(payer, missingCost, advance).then((draw) => {
+    return this.#service.draw(this.#network, payer, missingCost, advance).then((draw) => {
       if (isGranted(draw)) {
         return allowance.addAdvance(draw.advance)
       }
@@ -217,10 +233,10 @@ export class Budget {
     const day = utcDayNumber(this.#nowMs())
     if (day !== isolateState.day) {
       isolateState.day = day
-      isolateState.allowances = new Map()
+      isolateState.allowances = new BoundedMap(ALLOWANCES_MAX)
     }
 
-    const key = `${payer}/${retentionDays}`
+    const key = `${this.#network}/${payer}/${retentionDays}`
     const allowance = isolateState.allowances.get(key) ?? new Allowance()
     isolateState.allowances.set(key, allowance)
 

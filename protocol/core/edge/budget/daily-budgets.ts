@@ -1,24 +1,25 @@
-// Computes how much may be written today: by the whole deployment, and by each *payer*, which is an
+// Computes how much may be written today: by the whole network, and by each *payer*, which is an
 // IP address or a user who has logged in. These budgets start at the amounts in limits.ts,
-// multiplied by the operator's `scale`, and shrink for two reasons:
+// multiplied by the operator's `Scales`, and shrink for two reasons:
 //
 // - Full storage must not block all writes for months. As storage fills up, all byte budgets
 //   therefore shrink to a sustainable rate.
-// - A few payers must not use up the day for everyone. As the deployment's budget runs out, each
+// - A few payers must not use up the day for everyone. As the network's budget runs out, each
 //   payer's budget therefore shrinks, which stops the heavy ones and leaves the rest to light ones.
 //
 // Each reason gives a *factor* of at most 1. The storage factor applies only to bytes:
 //
-//   deployment's budget = DEPLOYMENT_BUDGET × scale × storage factor
-//   payer's budget      = PAYER_BUDGET      × scale × storage factor × payer factor
+//   network's budget = NETWORK_BUDGET × network's scale × storage factor
+//   payer's budget   = PAYER_BUDGET   × payer's scale   × storage factor × payer factor
 
 import { type Amount, times } from './amount.ts'
 import {
   ASSUMED_LIFETIME_DAYS,
-  DEPLOYMENT_BUDGET,
+  NETWORK_BUDGET,
   PAYER_BUDGET,
   PAYER_SHARE_MIN,
   RATIONED_BYTES,
+  type Scales,
   SHRINK_THRESHOLD,
   STORED_BYTES_MAX,
 } from './limits.ts'
@@ -27,20 +28,20 @@ export class DailyBudgets {
   /** Multiplies all byte budgets. It falls below 1 when storage is nearly full. */
   readonly storageFactor: number
   /** What all payers together may write today. */
-  readonly deployment: Amount
-  /** What one payer may write today, as long as the deployment's budget is plentiful. */
+  readonly network: Amount
+  /** What one payer may write today, as long as the network's budget is plentiful. */
   readonly fullPayerBudget: Amount
   readonly #payerFactorMin: number
 
   /** `earlierBytes` is what is still in storage from earlier days. */
-  constructor(scale: number, earlierBytes: number) {
-    this.storageFactor = computeStorageFactor(earlierBytes / scale)
-    this.deployment = this.#fitToStorage(times(DEPLOYMENT_BUDGET, scale))
-    this.fullPayerBudget = this.#fitToStorage(times(PAYER_BUDGET, scale))
+  constructor(scales: Scales, earlierBytes: number) {
+    this.storageFactor = computeStorageFactor(earlierBytes / scales.network)
+    this.network = this.#fitToStorage(times(NETWORK_BUDGET, scales.network))
+    this.fullPayerBudget = this.#fitToStorage(times(PAYER_BUDGET, scales.payer))
 
-    // Every payer keeps a small amount that does not grow with the deployment, so we cancel a scale
+    // Every payer keeps a small amount that does not grow with its budget, so we cancel a scale
     // above 1. Dividing by a smaller scale could raise the factor above 1.
-    this.#payerFactorMin = PAYER_SHARE_MIN / Math.max(1, scale)
+    this.#payerFactorMin = PAYER_SHARE_MIN / Math.max(1, scales.payer)
   }
 
   /** Returns what one payer may write today, once all payers together have written `total`. */
@@ -62,12 +63,12 @@ export class DailyBudgets {
 
   #payerFactors(total: Amount): { rowsFactor: number; bytesFactor: number } {
     return {
-      rowsFactor: this.#payerFactor(total.rows / this.deployment.rows),
-      bytesFactor: this.#payerFactor(total.bytes / this.deployment.bytes),
+      rowsFactor: this.#payerFactor(total.rows / this.network.rows),
+      bytesFactor: this.#payerFactor(total.bytes / this.network.bytes),
     }
   }
 
-  /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
+  /** Returns how much of its budget a payer gets when this much of the network's is used. */
   #payerFactor(usedFraction: number): number {
     // `headroom` is 1 until `SHRINK_THRESHOLD` is reached, and then falls to 0.
     const unusedFraction = Math.max(0, 1 - usedFraction)
@@ -84,12 +85,12 @@ export class DailyBudgets {
  * The last `RATIONED_BYTES` of storage are set aside and handed out in equal daily *rations*. Today
  * may use one ration, plus whatever is free in the rest of storage. For example, once that rest is
  * full, only the ration of 5.5 MB is left of the usual 400 MB, which is a factor of 0.014.
- * All amounts here are those of a deployment with a scale of 1.
+ * All amounts here are those of a network with a scale of 1.
  */
 function computeStorageFactor(earlierBytes: number): number {
   // The rations must last for today, and until the data that is stored today has expired.
   const rationBytes = RATIONED_BYTES / (ASSUMED_LIFETIME_DAYS + 1)
   const freeBytes = Math.max(0, STORED_BYTES_MAX - RATIONED_BYTES - earlierBytes)
 
-  return Math.min(1, (freeBytes + rationBytes) / DEPLOYMENT_BUDGET.bytes)
+  return Math.min(1, (freeBytes + rationBytes) / NETWORK_BUDGET.bytes)
 }

@@ -1,5 +1,5 @@
 // The size of the daily budgets. The defaults fit Cloudflare's Free plan, which allows 100,000
-// written rows a day and 5 GB of storage.
+// written rows a day and 5 GB of storage. On a closed edge, each network has budgets of its own.
 //
 // A *payer* is the account that is charged for a write: an IP address, or a user who has logged in.
 // The *ledger* (machine.ts) keeps the totals.
@@ -13,19 +13,48 @@ function parseScale(raw: string): number | undefined {
   return Number.isFinite(scale) && scale > 0 ? scale : undefined
 }
 
-/** Declares the deployment's setting `BUDGET_SCALE`, which is parsed from text. */
-export const BUDGET_SCALE_SETTING = text(
-  'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
-  { default: '1', requirement: 'must be a number above 0', parse: parseScale },
+const SCALE = { default: '1', requirement: 'must be a number above 0', parse: parseScale }
+
+export const BUDGET_SCALE_SETTING = /* @__PURE__ */ text(
+  "Multiplier for each network's [storage budget](operations.md#budgets). With one network, 1 fits the Free plan. Writes beyond a budget fail with `quota`",
+  SCALE,
 )
 
-// ---- amounts that `BUDGET_SCALE` multiplies -----------------------------------------------------
+export const USER_BUDGET_SCALE_SETTING = /* @__PURE__ */ text(
+  "Multiplier for what one user or address may take of the [budgets](operations.md#budgets) for storage and for attachments. It counts only up to that budget's own scale",
+  SCALE,
+)
+
+export interface ScaleSettings {
+  readonly BUDGET_SCALE?: string
+  readonly USER_BUDGET_SCALE?: string
+}
+
+/** The multipliers for the budget of a whole network, and for that of one payer in it. */
+export interface Scales {
+  readonly network: number
+  readonly payer: number
+}
 
 /**
- * Daily write budget for all clients together. The Free plan's remaining rows are left for the
+ * A larger budget serves more payers, and gives none of them more unless the operator says so. The
+ * payer's scale never exceeds the network's, so that it always takes many to exhaust a network.
+ */
+export function readScales(
+  env: ScaleSettings,
+  network = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE),
+): Scales {
+  const payer = USER_BUDGET_SCALE_SETTING.read('USER_BUDGET_SCALE', env.USER_BUDGET_SCALE)
+  return { network, payer: Math.min(payer, network) }
+}
+
+// ---- amounts that the scales multiply -----------------------------------------------------------
+
+/**
+ * Daily write budget for all clients of a network together. The Free plan's remaining rows are left for the
  * edge's internal writes.
  */
-export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
+export const NETWORK_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 /**
  * Daily write budget for one address, or for one user who has logged in. Even when the maintenance
  * writes listed in docs/operations.md are added, one payer uses less than a tenth of the Free
@@ -39,7 +68,7 @@ export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
  */
 export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
-export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
+export const NETWORK_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
 /**
  * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the
  * plan's storage is left for SQLite's overhead, and for features with a budget of their own.
@@ -54,14 +83,14 @@ export const RATIONED_BYTES = 1_000 * MB
 // ---- other limits -------------------------------------------------------------------------------
 
 /**
- * A few heavy payers must not use up the deployment's budget for everyone. Once this fraction of it
+ * A few heavy payers must not use up the network's budget for everyone. Once this fraction of it
  * is used, each payer's budget therefore begins to shrink. It falls with the square of what is
  * left, so each further heavy payer takes less than the one before.
  */
 export const SHRINK_THRESHOLD = 0.5
 /**
  * A payer always keeps this fraction of the unscaled `PAYER_BUDGET`, which pays for a new mailbox
- * and more than a dozen messages. It therefore takes more attackers to exhaust a larger deployment.
+ * and more than a dozen messages. It therefore takes more attackers to exhaust a larger network.
  */
 export const PAYER_SHARE_MIN = 0.02
 /**
@@ -101,7 +130,7 @@ export const ADVANCE_MAX = { rows: 64, bytes: MB } as const
  */
 export const REFUSAL_CACHE_MS = 30_000
 /**
- * The health check reports `quota` once the deployment cannot afford a write of this size, roughly
+ * The health check reports `quota` once the default network cannot afford a write of this size, roughly
  * the cost of a new mailbox.
  */
 export const TYPICAL_WRITE = { rows: 32, bytes: MB / 4 } as const

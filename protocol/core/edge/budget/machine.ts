@@ -1,8 +1,8 @@
-// The ledger of the storage budgets, which put a ceiling on what clients can make the edge write
+// The ledger of one network's storage budgets, which put a ceiling on what clients can make the edge write
 // (docs/decisions/0003-abuse.md).
 //
 // Every write is paid for in advance by a *payer*, which is an address or a user who has logged in.
-// The ledger counts the rows and bytes of each payer and of the whole deployment, and never grants
+// The ledger counts the rows and bytes of each payer and of the whole network, and never grants
 // more than what remains of their budgets (daily-budgets.ts). Like Cloudflare's own quotas, these
 // counts are reset at 00:00 UTC. The ledger also remembers on which day the granted bytes expire,
 // so that it can bound the total that is stored.
@@ -17,7 +17,7 @@
 import { DAY_MS } from '../../base/units.ts'
 import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
 import { DailyBudgets } from './daily-budgets.ts'
-import { TYPICAL_WRITE } from './limits.ts'
+import { type Scales, TYPICAL_WRITE } from './limits.ts'
 import { type PackedAccount, splitAccount } from './payer.ts'
 import {
   drawCredit,
@@ -76,11 +76,10 @@ function unusedBudgets(): Omit<LedgerState, 'day' | 'expiring'> {
 
 export class Ledger {
   readonly state: LedgerState
-  /** The setting `BUDGET_SCALE`, which multiplies the budgets. */
-  readonly #scale: number
+  readonly #scales: Scales
 
-  constructor(scale: number, state?: LedgerState) {
-    this.#scale = scale
+  constructor(scales: Scales, state?: LedgerState) {
+    this.#scales = scales
     this.state = { day: 0, expiring: new Map(), ...unusedBudgets(), ...state }
   }
 
@@ -111,7 +110,7 @@ export class Ledger {
     }
 
     const isCovered =
-      drawReserve(this.state, accountId, needed, this.#scale) ||
+      drawReserve(this.state, accountId, needed, this.#scales) ||
       drawCredit(this.state, accountId, needed)
     if (!isCovered) {
       return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
@@ -179,10 +178,16 @@ export class Ledger {
     }
   }
 
-  /** Describes the deployment budget that has run out, or returns undefined if none has. */
+  /** Describes the network budget that has run out, or returns undefined if none has. */
   describeExhausted(nowMs: number): string | undefined {
     this.#advanceDay(nowMs)
     return this.#findExhaustedBudget(undefined, TYPICAL_WRITE)
+  }
+
+  /** Returns what has been granted today, and what is still stored. */
+  usage(nowMs: number): { readonly today: Amount; readonly storedBytes: number } {
+    this.#advanceDay(nowMs)
+    return { today: this.state.total, storedBytes: this.storedBytes }
   }
 
   get storedBytes(): number {
@@ -190,7 +195,7 @@ export class Ledger {
   }
 
   /**
-   * Each payer's budget shrinks as the deployment's runs out. Returns the fraction that a payer
+   * Each payer's budget shrinks as the network's runs out. Returns the fraction that a payer
    * still gets, of its usual rows or of its usual bytes, whichever is smaller.
    */
   payerShare(nowMs: number): number {
@@ -200,12 +205,12 @@ export class Ledger {
 
   #computeBudgets(): DailyBudgets {
     const earlierBytes = this.storedBytes - this.state.total.bytes
-    return new DailyBudgets(this.#scale, earlierBytes)
+    return new DailyBudgets(this.#scales, earlierBytes)
   }
 
   /**
    * Describes the budget that cannot cover `amount`, or returns undefined if all of them can.
-   * Without an account, only the deployment's budget is checked.
+   * Without an account, only the network's budget is checked.
    */
   #findExhaustedBudget(accountId: number | undefined, amount: Amount): string | undefined {
     const budgets = this.#computeBudgets()
@@ -213,8 +218,8 @@ export class Ledger {
       budgets.storageFactor < 1 ? '; it has been reduced because storage is nearly full' : ''
 
     const total = plus(this.state.total, amount)
-    if (!covers(budgets.deployment, total)) {
-      return `the edge's daily storage budget is used up${storageNote}`
+    if (!covers(budgets.network, total)) {
+      return `the daily storage budget of this network is used up${storageNote}`
     }
 
     if (accountId === undefined) {
@@ -227,9 +232,9 @@ export class Ledger {
       return usedUp + storageNote
     }
 
-    // The payer's full budget would do, but it shrinks as the deployment's total grows.
+    // The payer's full budget would do, but it shrinks as the network's total grows.
     if (!covers(budgets.payerBudget(total), used)) {
-      return `${usedUp}; it has been reduced because the edge's own is running out`
+      return `${usedUp}; it has been reduced because the network's own is running out`
     }
 
     return undefined

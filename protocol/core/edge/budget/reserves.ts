@@ -8,7 +8,7 @@
 // which does not count towards the limit that all reserves share.
 
 import { type Amount, covers, NOTHING, plus, times } from './amount.ts'
-import { DEPLOYMENT_RESERVE, PAYER_RESERVE, REFILLS_PER_DAY } from './limits.ts'
+import { NETWORK_RESERVE, PAYER_RESERVE, REFILLS_PER_DAY, type Scales } from './limits.ts'
 
 /** The part of the ledger's state that concerns reserves. It is reset every day. */
 export interface ReserveState {
@@ -45,22 +45,22 @@ export function unusedReserves(): ReserveState {
 }
 
 /**
- * Draws on the account's reserve. Returns false if it, or the deployment's, has too little left.
- * Both limits are multiplied by `budgetScale`, which the operator sets to suit their plan.
+ * Draws on the account's reserve. Returns false if it, or the network's, has too little left.
+ * Both limits are multiplied by `scales`, which the operator sets to suit their plan.
  */
 export function drawReserve(
   state: ReserveState,
   accountId: number,
   amount: Amount,
-  budgetScale: number,
+  scales: Scales,
 ): boolean {
   const reserve = state.reserves.get(accountId) ?? UNUSED_RESERVE
   const used = plus(reserve.used, amount)
   const total = plus(state.reserveTotal, amount)
 
-  const fitsAccount = covers(times(PAYER_RESERVE, budgetScale), used)
-  const fitsDeployment = covers(times(DEPLOYMENT_RESERVE, budgetScale), total)
-  if (!fitsAccount || !fitsDeployment) {
+  const fitsAccount = covers(times(PAYER_RESERVE, scales.payer), used)
+  const fitsNetwork = covers(times(NETWORK_RESERVE, scales.network), total)
+  if (!fitsAccount || !fitsNetwork) {
     return false
   }
 
