@@ -81,17 +81,26 @@ export async function createToken(secret: string, access: Access & DeclaredLogin
  * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which you
  * may have to rotate. Raise a user's `version`, which starts at 1, to replace a stolen identity.
  *
+ * `network` is the one that the user connects to, which is 'default' unless you have chosen another.
+ * The same user id gets other keys in each network.
+ *
  * @example
- * const secret = await createIdentitySecret(env.IDENTITY_SECRET, { userId: user.id })
+ * const owner = { network: 'default', userId: user.id }
+ * const secret = await createIdentitySecret(env.IDENTITY_SECRET, owner)
  */
 export async function createIdentitySecret(
   serverSecret: string,
-  { userId, version = 1 }: { readonly userId: string; readonly version?: number | undefined },
+  { network, userId, version = 1 }: { readonly network: string; readonly userId: string; readonly version?: number | undefined },
 ): Promise<string> {
   if (typeof serverSecret !== 'string' || serverSecret.length < TOKEN_SECRET_LENGTH_MIN) {
     throw new TypeError(
       `createIdentitySecret: the server's secret must be set, and have at least ${TOKEN_SECRET_LENGTH_MIN} characters`,
     )
+  }
+
+  // With a space in the network, two users could get the same secret.
+  if (typeof network !== 'string' || network === '' || network.includes(' ')) {
+    throw new TypeError("createIdentitySecret: network must be a network's name, such as 'default'")
   }
 
   if (typeof userId !== 'string' || userId === '') {
@@ -107,7 +116,7 @@ export async function createIdentitySecret(
     throw new TypeError('createIdentitySecret: version must be a positive integer')
   }
 
-  const mac = await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`)
+  const mac = await hmac(serverSecret, `waypost/1 identity secret ${version} ${network} ${userId}`)
   return IDENTITY_SECRET_PREFIX + mac
 }
 

@@ -17,7 +17,7 @@ export async function finishStartup(
   const storage = client.parts.storage as Storage // A persistent identity always has one.
 
   // The identity can end at any time, for example when another tab signs out. It has no lifecycle
-  // while it is only being prepared as the replacement of another identity.
+  // in the backend, or while it is only being prepared as the replacement of another identity.
   void lifecycle?.ended.then((reason) => client.close(reason))
   refreshEdgeInfoWhenOnline(edges)
 

@@ -2,41 +2,41 @@
 // the counterpart of connect.ts for the *backend*, the client that acts for the application's
 // server (server/member/). No page ever loads it.
 
-import type { Feature, IdentitySecret, Waypost } from './core/api.ts'
+import { utf8 } from '../protocol/core/base/bytes.ts'
+import { identityFromRoot } from '../protocol/core/identity/root-key.ts'
+import { wipeSecrets } from '../protocol/core/identity/storage/identity-record.ts'
+import type { Feature, Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock-watch.ts'
 import { Failures } from './core/base/failures.ts'
-import type { EarlyParts } from './core/client-parts.ts'
+import { requireSubtle } from './core/base/platform.ts'
+import type { EarlyParts, ReplaceOption } from './core/client-parts.ts'
 import type { EdgeSockets } from './core/edge/edge-client.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
-import type { Device } from './core/identity/database.ts'
-import { openPersistentIdentity } from './core/identity/identity-manager.ts'
+import type { Rows } from './core/identity/database.ts'
+import { encryptedStorage } from './core/identity/encrypted-storage.ts'
+import { rootFromSecret } from './core/identity/identity-secret.ts'
+import { loadIdentity } from './core/identity/load-identity.ts'
+import type { OpenIdentity } from './core/identity/open-identity.ts'
 import { openSuite } from './core/identity/open-suite.ts'
 import { finishStartup } from './finish-startup.ts'
 import { loadFeatures } from './load-features.ts'
 import { createClient } from './start-client.ts'
 
-// server/member/ needs these to implement `Device` on top of the Durable Object's storage.
-export {
-  type Database,
-  type Fence,
-  IDENTITY_ROW,
-  type StoredIdentity,
-  wrapStorageErrors,
-} from './core/identity/database.ts'
-export { decodeIdentity, encodeIdentity } from './core/identity/identity-row.ts'
-export type { Device, EdgeSockets }
+// server/member/ needs these to implement `Rows` on top of the Durable Object's storage.
+export { type Fence, wrapStorageErrors } from './core/identity/database.ts'
+export type { EdgeSockets, Rows }
 
-/** The name under which the backend's identity is stored. */
-const IDENTITY_NAME = 'backend'
+const STORAGE_KEY_LABEL = utf8('waypost/1 hosted storage key')
 
 export interface HostedOptions {
   readonly edge: URL
   readonly network: string
-  /** Stores the identity and its data, as IndexedDB does in a browser. */
-  readonly device: Device
-  /** Called once, when the identity is created. */
-  readonly secret: IdentitySecret
+  /** Stores the client's encrypted data, as IndexedDB does in a browser. */
+  readonly rows: Rows
+  /** Yields the identity, and the key that encrypts `rows`. Neither is stored. */
+  readonly secret: Uint8Array
+  readonly replace: ReplaceOption | undefined
   readonly features: readonly Feature[]
   /** `fetch` and `sockets` call the edge directly, instead of going through the network. */
   readonly fetch: typeof fetch
@@ -44,16 +44,15 @@ export interface HostedOptions {
 }
 
 export async function connectHosted(options: HostedOptions): Promise<Waypost> {
-  const { edge, network, device, secret, fetch, sockets } = options
+  const { edge, network, rows, secret, replace, fetch, sockets } = options
 
   // A client normally runs a timer to notice that its computer has slept, which cannot happen here.
   disableClockWatch()
 
-  const neverAborted = new AbortController().signal
-  const opened = await openPersistentIdentity({ name: IDENTITY_NAME, secret }, neverAborted, device)
   const parts: EarlyParts = {
-    ...opened,
+    ...(await openIdentity(secret, rows)),
     network,
+    replace,
     suite: await openSuite(),
     failures: new Failures(),
     isPersistent: true,
@@ -73,4 +72,22 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   await finishStartup(client)
 
   return client.api
+}
+
+async function openIdentity(secret: Uint8Array, rows: Rows): Promise<OpenIdentity> {
+  const suite = await openSuite()
+  const root = await rootFromSecret(suite.hash, () => secret)
+  const storageKey = await suite.hash.hmac(root, STORAGE_KEY_LABEL)
+  const secrets = { root, storageKey, isOriginal: false }
+
+  try {
+    const cryptography = { suite, subtle: requireSubtle('identities') }
+    const storage = await encryptedStorage(cryptography, storageKey, rows)
+    const signer = await identityFromRoot(suite, root)
+    const loaded = await loadIdentity(suite, { storage, secrets, signer }, [])
+
+    return { ...loaded, release: () => storage.close() }
+  } finally {
+    wipeSecrets(secrets)
+  }
 }

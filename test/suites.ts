@@ -99,7 +99,7 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'server/{early-join,hostile-callers,login,login-*}.client',
+  'server/{early-join,hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
   'users/*.client',
 

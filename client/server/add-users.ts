@@ -56,7 +56,7 @@ export async function publishUserKeys(
   const users = await Promise.all(
     userIds.map(async (userId) => ({
       userId,
-      secret: await createIdentitySecret(identitySecret, { userId }),
+      secret: await createIdentitySecret(identitySecret, { network: transport.network, userId }),
     })),
   )
 

@@ -141,7 +141,7 @@ export async function authorize(
     issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
   }
 
-  const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, userId, outcome) : {}
+  const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, login, outcome) : {}
   return Response.json({ ...grant, ...secretFields }, { headers: NO_STORE })
 }
 
@@ -202,7 +202,7 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
  */
 async function deriveIdentitySecrets(
   { IDENTITY_SECRET }: ServerSecrets,
-  userId: string,
+  { network, userId }: Login,
   { version, abandonedVersions }: AdmittedVisit,
 ): Promise<Pick<LoginGrant, 'secret' | 'abandonedSecrets'>> {
   if (IDENTITY_SECRET === undefined) {
@@ -210,7 +210,7 @@ async function deriveIdentitySecrets(
   }
 
   const deriveSecret = (secretVersion: number) =>
-    createIdentitySecret(IDENTITY_SECRET, { userId, version: secretVersion })
+    createIdentitySecret(IDENTITY_SECRET, { network, userId, version: secretVersion })
   return {
     secret: await deriveSecret(version),
     abandonedSecrets: await Promise.all(abandonedVersions.map(deriveSecret)),

@@ -42,15 +42,10 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
   /** Called by the health route. */
   probe(): void {}
 
-  /**
-   * Keeps the secret of the client's identity, and its list of rooms, in the user directory. There
-   * they survive a loss of this object. No HTTP route offers these calls, so even someone who can
-   * sign tokens cannot read the secret.
-   */
+  /** Keeps the client's list of rooms in the user directory, where it survives a loss of this object. */
   #createSafeguard(): Safeguard {
     const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)
     return {
-      keepSecret: (secret) => shard().getOrSetServerSecret(secret),
       addRoom: (room) => shard().addServerRoom(room),
       rooms: () => shard().serverRooms(),
     }

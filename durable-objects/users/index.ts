@@ -36,7 +36,6 @@ import { readEntry, readUserState, storeEnrolment, storeRevocation } from './ent
 import { changeLogins, readLogins, writeLogins } from './logins.ts'
 import { type ObjectBindings, SocketIndex } from './socket-index.ts'
 
-const SERVER_SECRET_KEY = 'server/secret'
 const SERVER_ROOMS_PREFIX = 'server/rooms/'
 
 class DirectoryShard implements DirectoryService {
@@ -202,20 +201,7 @@ class DirectoryShard implements DirectoryService {
     return true
   }
 
-  /**
-   * One client acts for the application's server, and keeps its secret and its list of rooms here.
-   * This stores `secret` unless there is one already, and returns the stored one.
-   */
-  getOrSetServerSecret(secret: string): string {
-    const stored = this.#storage.kv.get<string>(SERVER_SECRET_KEY)
-    if (stored !== undefined) {
-      return stored
-    }
-
-    this.#put(SERVER_SECRET_KEY, secret)
-    return secret
-  }
-
+  /** One client acts for the application's server, and keeps its list of rooms here. */
   addServerRoom(room: string): void {
     this.#put(SERVER_ROOMS_PREFIX + room, room)
   }

@@ -5,11 +5,14 @@
 // storage and an alarm (`BackendHost`), and passes it the server's requests, which are called jobs
 // (`JobRunner`).
 
+import type { RawValuesOf } from '../core/edge/settings/setting-types.ts'
+import type { BACKEND_SETTINGS } from './settings.ts'
+
 /** What the Durable Object provides. */
 export interface BackendHost {
   readonly network: string
   /** The Worker's bindings and secrets. */
-  readonly env: { readonly IDENTITY_SECRET?: string | undefined }
+  readonly env: RawValuesOf<typeof BACKEND_SETTINGS> & { readonly IDENTITY_SECRET?: string }
   readonly store: BackendStore
   readonly safeguard: Safeguard
   /** Changes whenever the store is restored from a backup. */
@@ -20,8 +23,6 @@ export interface BackendHost {
 
 /** What the backend must still know after losing its storage. The user directory keeps it. */
 export interface Safeguard {
-  /** Stores this as the backend's identity secret, unless there is one. Resolves to the first. */
-  keepSecret(secret: string): Promise<string>
   addRoom(room: string): Promise<void>
   /** Resolves to all rooms whose key may have been handed out. */
   rooms(): Promise<string[]>

@@ -59,8 +59,6 @@ interface VoucherService {
 
 /** One shard stores what the client that acts for the application's server must never lose. */
 interface ServerRecordService {
-  /** Stores the secret unless there is one already, and returns the stored one. */
-  getOrSetServerSecret(secret: string): string
   addServerRoom(room: string): void
   serverRooms(): string[]
 }

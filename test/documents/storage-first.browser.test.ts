@@ -404,7 +404,7 @@ it("needs the identity's passphrase and the document's password", async () => {
 it('does not open on a device that knows of its removal', async () => {
   const userId = newUser('ada')
   const token = await createToken(TOKEN_SECRET, { userId })
-  const secret = await createIdentitySecret(TOKEN_SECRET, { userId })
+  const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId })
   const visit = { client: { token, secret }, document: 'notes' }
   const page = await newDevice()
   await load(page, visit)

@@ -158,7 +158,7 @@ describe('a component', () => {
     const { page, render, shows } = await open()
     let status = 502
     await page.route('**/secret/*', async (route) => {
-      const body = await createIdentitySecret('a secret of at least 32 characters', {
+      const body = await createIdentitySecret('a secret of at least 32 characters', { network: 'default',
         userId: route.request().url(),
       })
       await route.fulfill({ status, body })
@@ -194,7 +194,7 @@ describe('a component', () => {
     async function openMessenger(userId: string) {
       const app = await open(closed.url)
       const token = await createToken(TOKEN_SECRET, { userId })
-      const secret = await createIdentitySecret(TOKEN_SECRET, { userId })
+      const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId })
       await app.page.route('**/token', (route) => route.fulfill({ body: token }))
       await app.page.route('**/secret', (route) => route.fulfill({ body: secret }))
       await app.render('Messenger', userId)

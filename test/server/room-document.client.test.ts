@@ -394,10 +394,7 @@ it('keeps the document, and still revokes, after the backend has lost its storag
   const lost = readdirSync(own.objects).filter((name) => name.includes('BackendMember'))
   expect(lost).toHaveLength(1)
   rmSync(join(own.objects, lost[0] ?? ''), { recursive: true })
-  await own.restart({
-    TOKEN_SECRET,
-    IDENTITY_SECRET: 'a secret that this edge did not have before',
-  })
+  await own.up()
 
   expect((await server.readDocument(room)).getText('body').toString()).toBe('kept')
   await server.revoke(userId)

@@ -4,6 +4,7 @@
 import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.ts'
 import { buildFromSource } from './local-edge.ts'
 import { TEST_SECRET } from './passes.ts'
+import { BACKEND_SECRET } from './tokens.ts'
 
 export const ADMIN_TOKEN = 'b-secret-of-no-deployment-used-in-tests-only'
 
@@ -33,6 +34,6 @@ export async function startCloudEdge({
     cloud: true,
     build,
     ...options,
-    vars: { PASS_SECRET: TEST_SECRET, PROOF_OF_WORK_BITS: 4, ADMIN_TOKEN, ...vars },
+    vars: { PASS_SECRET: TEST_SECRET, BACKEND_SECRET, PROOF_OF_WORK_BITS: 4, ADMIN_TOKEN, ...vars },
   })
 }

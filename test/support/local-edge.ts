@@ -21,15 +21,17 @@ import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
 import { logText } from './child-output.ts'
 import { ALLOW_LIMIT_OVERRIDES } from './limit-overrides.ts'
 import { TEST_SECRET } from './passes.ts'
+import { BACKEND_SECRET } from './tokens.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>
 
 /**
- * These settings use a test-only secret and require almost no proof of work, since most tests are
+ * These settings use test-only secrets and require almost no proof of work, since most tests are
  * about what happens after admission.
  */
 export const TEST_VARS: EdgeVars = {
   PASS_SECRET: TEST_SECRET,
+  BACKEND_SECRET,
   PROOF_OF_WORK_BITS: 4,
   FEATURES: '*',
   NETWORKS: '*',

@@ -3,6 +3,8 @@
 import { type Access, createToken } from '../../client/create-token.ts'
 
 export const TOKEN_SECRET = 'a secret of tests that no deployment has'
+/** Yields the backend's keys. `LocalEdge`, `startCloudEdge()` and simulated teams have it. */
+export const BACKEND_SECRET = 'a secret of tests, from which the backend is derived'
 /**
  * The lease is short, so that tests see several renewals. A client has half of this time to renew
  * its lease.

@@ -22,7 +22,7 @@ let users = 0
 export const newUser = (name = 'user') => `${name}-${process.pid}-${++users}`
 
 export const secretOf = (userId: string, version = 1) =>
-  createIdentitySecret(IDENTITY_SECRET, { userId, version })
+  createIdentitySecret(IDENTITY_SECRET, { network: 'default', userId, version })
 
 /** The folder that holds the identities of one device. */
 export const deviceDirectory = (device: number) => join(devices, String(device))

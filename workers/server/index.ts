@@ -1,6 +1,7 @@
 // The routes that `waypost/server` calls, from within this Worker or over HTTPS.
 
 import { JOB_BYTES_MAX } from '../../protocol/server/jobs.ts'
+import { BACKEND_SETTINGS } from '../../protocol/server/settings.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { serverAttachmentRoutes } from './attachments.ts'
@@ -34,5 +35,6 @@ export const server: EdgeFeature = {
   name: 'server',
   routes,
   objects: { BACKENDS: 'BackendMember' },
+  settings: BACKEND_SETTINGS,
   ...roomKeyHooks,
 }

@@ -3,6 +3,7 @@
 // The *backend* is the Durable Object that acts for the application's server, and supplies the
 // keys. A *lease* holds the rights that the caller's token gives. An open edge has no tokens.
 
+import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -63,6 +64,11 @@ export const roomKeyRoute: Route = {
 
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, { userId, reason }) {
+    // The backend is replacing its own identity, and can rotate nothing until we have answered.
+    if (userId === SERVER_USER_ID) {
+      return
+    }
+
     // The backend knows two reasons by name. All others reach it as `logins-ended`, which means
     // that all of the user's tokens have stopped working.
     const cause = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'

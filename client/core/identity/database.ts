@@ -81,6 +81,9 @@ export interface Database {
   close(): void
 }
 
+/** The part of a database that holds an identity's data, as opposed to the identity itself. */
+export type Rows = Omit<Database, 'identity' | 'add'>
+
 /**
  * The row key of the identity, and the prefix for the row keys of fences. They begin with '~',
  * which sorts after the keys of the ordinary rows that `write` stores.

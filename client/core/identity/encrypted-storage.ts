@@ -17,7 +17,7 @@ import {
   entryEncryption,
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Database, Fence } from './database.ts'
+import type { Fence, Rows } from './database.ts'
 import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } from './storage.ts'
 
 /**
@@ -27,7 +27,7 @@ import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } 
 export async function encryptedStorage(
   cryptography: StorageCrypto,
   storageKey: Uint8Array,
-  database: Database,
+  database: Rows,
 ): Promise<Storage & { close(): Promise<void> }> {
   const encryption = await entryEncryption(cryptography, storageKey)
   const closing = new AbortController()
@@ -104,11 +104,11 @@ export async function encryptedStorage(
 
 /** The locks that were acquired through one storage, so that closing it can release them. */
 class HeldLocks {
-  readonly #database: Database
+  readonly #database: Rows
   readonly #closed: AbortSignal
   readonly #releases = new Set<() => void>()
 
-  constructor(database: Database, closed: AbortSignal) {
+  constructor(database: Rows, closed: AbortSignal) {
     this.#database = database
     this.#closed = closed
   }
@@ -136,7 +136,7 @@ class HeldLocks {
 
 /** As `Storage` promises, a damaged entry counts as missing, here and in a list. */
 async function readEntry(
-  database: Database,
+  database: Rows,
   encryption: EntryEncryption,
   key: string,
 ): Promise<Uint8Array | undefined> {
@@ -152,7 +152,7 @@ async function readEntry(
 }
 
 async function readFolder(
-  database: Database,
+  database: Rows,
   encryption: EntryEncryption,
   folder: string,
   { after, before, limit }: EntryRange = {},
@@ -166,7 +166,7 @@ async function readFolder(
 }
 
 async function readRange(
-  database: Database,
+  database: Rows,
   encryption: EntryEncryption,
   { from, to, limit }: { from: string; to: string; limit: number | undefined },
 ): Promise<readonly StorageEntry[]> {

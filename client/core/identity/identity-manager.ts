@@ -10,7 +10,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import { watchIdentityEnd } from './announcements.ts'
 import { checkIdentityChoice } from './argument-checks.ts'
-import type { Database, Device } from './database.ts'
+import type { Database } from './database.ts'
 import { replaceIdentity, type Successor } from './identity-replacement.ts'
 import { loadIdentity } from './load-identity.ts'
 import { openDevice } from './open-device.ts'
@@ -28,21 +28,17 @@ import { unlockOrDerive, unlockOrGenerate } from './unlock-or-create.ts'
 // A page downloads all code for persistent identities at once, by importing this file.
 export { identitiesIn } from './identities.ts'
 
-/**
- * Opens the chosen identity, and creates it if its name is new. A client that runs neither in a
- * browser nor in Node, such as one in a Durable Object, passes its own storage as `hostedDevice`.
- */
+/** Opens the chosen identity, and creates it if its name is new. */
 export async function openPersistentIdentity(
   choice: IdentityChoice | Successor,
   signal = new AbortController().signal,
-  hostedDevice?: Device,
 ): Promise<OpenIdentity> {
   if (isAlreadyOpen(choice)) {
     return choice
   }
 
   const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', choice)
-  const location = { ...(await openDevice(directory, hostedDevice)), name, passphrase }
+  const location = { ...(await openDevice(directory)), name, passphrase }
   const database = await location.device.open(name)
   let unlocked: UnlockedIdentity | undefined
 

@@ -1,5 +1,5 @@
-// Encodes a stored identity as one row of bytes, for databases that cannot hold a `CryptoKey`:
-// SQLite in Node, and a Durable Object.
+// Encodes a stored identity as one row of bytes, for SQLite in Node, which cannot hold a
+// `CryptoKey`.
 
 import { concat, Reader } from '../../../protocol/core/base/bytes.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'

@@ -3,19 +3,14 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { requireSubtle } from '../base/platform.ts'
 import { checkDirectory } from './argument-checks.ts'
-import type { Device } from './database.ts'
 import { browserDevice } from './indexeddb.ts'
 import { openSuite } from './open-suite.ts'
 import { nodeDevice } from './sqlite.ts'
 import type { IdentityLocation } from './stored-identity.ts'
 
-/**
- * Chooses where identities are stored: in IndexedDB in a browser, and in files in Node. A client on
- * another platform, such as a Durable Object, brings its own storage as `hosted`.
- */
+/** Chooses where identities are stored: in IndexedDB in a browser, and in files in Node. */
 export async function openDevice(
   directory: string | undefined,
-  hosted?: Device,
 ): Promise<Pick<IdentityLocation, 'device' | 'cryptography'>> {
   checkDirectory('identities', directory)
   const subtle = requireSubtle('identities')
@@ -28,7 +23,7 @@ export async function openDevice(
     throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
   }
 
-  const device = hosted ?? (isBrowser ? browserDevice : nodeDevice(subtle, directory))
+  const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
   if (device === undefined) {
     throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
   }

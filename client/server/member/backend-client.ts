@@ -22,6 +22,7 @@ import {
   scheduleWhileOpen,
 } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
+import { eraseReplacedIdentity } from './backend-identity.ts'
 import { IdlePool } from './idle-pool.ts'
 import type { JobContext } from './job-context.ts'
 import { JOBS } from './jobs.ts'
@@ -44,6 +45,8 @@ export class BackendClient implements JobRunner {
   #mailSchedule: MailSchedule
 
   constructor(host: BackendHost) {
+    eraseReplacedIdentity(host)
+
     this.#host = host
     this.#laterJobs = new LaterJobs(host.store)
 

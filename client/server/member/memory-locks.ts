@@ -1,4 +1,4 @@
-// Named locks that are granted in the order in which they were requested. object-device.ts uses
+// Named locks that are granted in the order in which they were requested. object-rows.ts uses
 // them in place of a browser's Web Locks, which a Durable Object does not have.
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'

@@ -4,18 +4,14 @@
 //
 // The *backend* is the Durable Object that acts for the application's server.
 
-import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
 import { getFeatureHost, nowMs, type Room, type Waypost } from '../../core/index.ts'
 import { openRoomLog, type RoomDocumentLog } from '../../documents/room-admin.ts'
-import { connectHosted } from '../../hosted.ts'
-import { type MailStatus, mail } from '../../mail/index.ts'
-import { backendSecret } from './backend-secret.ts'
+import type { MailStatus } from '../../mail/index.ts'
+import { connectBackend } from './backend-identity.ts'
 import { IdlePool } from './idle-pool.ts'
-import { localNetwork } from './local-network.ts'
-import { objectDevice } from './object-device.ts'
 
 /**
  * How long the backend stays in a room after a job. That is long enough for consecutive messages to
@@ -39,17 +35,7 @@ export class BackendSession {
   #isClosed = false
 
   static async open(host: BackendHost): Promise<BackendSession> {
-    const secret = await backendSecret(host)
-    const waypost = await connectHosted({
-      ...localNetwork(host.env),
-      edge: new URL(LOCAL_ORIGIN),
-      network: host.network,
-      features: [mail],
-      device: objectDevice(host.store),
-      secret: () => secret,
-    })
-
-    return new BackendSession(waypost)
+    return new BackendSession(await connectBackend(host))
   }
 
   private constructor(waypost: Waypost) {

@@ -87,16 +87,16 @@ it('createIdentitySecret never changes its result, and rejects weak or missing i
   const key = 'k'.repeat(32)
 
   // Changing the derivation would lock every user out of their documents.
-  expect(await createIdentitySecret(key, { userId: 'ada' })).toBe(
-    'waypost-secret-1ab7Mi1YxHakaevIc7b_D-gZBbJMSFOUfvfX2tVHUv8',
+  expect(await createIdentitySecret(key, { network: 'default', userId: 'ada' })).toBe(
+    'waypost-secret-_kZldNFMVQ-WUev7eKjdUrMB9RQZgY_reTSeHygAVKM',
   )
-  await expect(createIdentitySecret('short', { userId: 'ada' })).rejects.toThrow(TypeError)
+  await expect(createIdentitySecret('short', { network: 'default', userId: 'ada' })).rejects.toThrow(TypeError)
 
   for (const userId of ['', undefined, 7]) {
-    await expect(createIdentitySecret(key, { userId: userId as string })).rejects.toThrow(TypeError)
+    await expect(createIdentitySecret(key, { network: 'default', userId: userId as string })).rejects.toThrow(TypeError)
   }
 
-  await expect(createIdentitySecret(key, { userId: 'ada', version: Number.NaN })).rejects.toThrow(
+  await expect(createIdentitySecret(key, { network: 'default', userId: 'ada', version: Number.NaN })).rejects.toThrow(
     TypeError,
   )
 })

@@ -71,7 +71,7 @@ function hidePostQuantum(): void {
 
 /** Withholds the core, and waits for the room's socket and the request for the code of WebRTC. */
 async function expectEarlyJoin(app: ChatPage, page: Page, options: object): Promise<void> {
-  const secret = await createIdentitySecret(TOKEN_SECRET, { userId: 'ada' })
+  const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId: 'ada' })
   await page.route(/\/login$/, (route) =>
     route.fulfill({ json: { userId: 'ada', token: 't', secret } }),
   )

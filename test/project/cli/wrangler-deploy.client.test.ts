@@ -14,7 +14,7 @@ import { openTopic } from '../../../client/topics/index.ts'
 import { root } from '../../../scripts/paths.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { openClient } from '../../support/clients.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/tokens.ts'
 import { trackedFiles } from '../repository/repository-files.ts'
 import { CloudflareApi, type Upload } from './cloudflare-api.ts'
 
@@ -172,8 +172,8 @@ it('takes secrets of any format later, and hides the generated one even from an 
   expect(await backupStatus('#pass-secret')).toBe(400)
 })
 
-it('runs the backend for a server in Node, once it has a TOKEN_SECRET', async () => {
-  await start({ TOKEN_SECRET })
+it('runs the backend for a server in Node, once it has its secrets', async () => {
+  await start({ TOKEN_SECRET, BACKEND_SECRET })
   const backend = createBackend({ TOKEN_SECRET }, { edge: url })
 
   await backend.editDocument('board', (doc) => doc.getText().insert(0, 'from Node'))

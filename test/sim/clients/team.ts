@@ -11,7 +11,7 @@
 import type * as Tokens from '../../../client/create-token.ts'
 import type { ConnectOptions, Waypost, WaypostError } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'
 import { compileProduct } from './bundle.ts'
@@ -70,7 +70,7 @@ export class Team implements Stage {
     this.sdk = product
     this.modules = product.modules
     this.edge = new Edge(this, product)
-    Object.assign(this.edge.env, { TOKEN_SECRET }, vars)
+    Object.assign(this.edge.env, { TOKEN_SECRET, BACKEND_SECRET }, vars)
 
     if (process.env.SIM_TRACE) {
       this.log = (who, what) => process.stdout.write(`${this.world.passedMs} ${who} ${what}\n`)
@@ -94,7 +94,7 @@ export class Team implements Stage {
 
   /** Derives a user's identity secret as the application's server would. Call it in a page. */
   secret(userId: string, version = 1): Promise<string> {
-    return this.sdk.createIdentitySecret(IDENTITY_SECRET, { userId, version })
+    return this.sdk.createIdentitySecret(IDENTITY_SECRET, { network: 'default', userId, version })
   }
 
   /** Lets time pass. That costs almost nothing while all tabs are closed or asleep. */

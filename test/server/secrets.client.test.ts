@@ -1,0 +1,225 @@
+// What depends on a server's secrets: that a backup is useless without them, that networks share no
+// keys, and that an application can go on after one has leaked (docs/operations.md).
+
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import * as Y from 'yjs'
+import { attachments } from '../../client/attachments.ts'
+import { openDocument } from '../../client/documents/index.ts'
+import { SERVER_USER_ID, type Waypost } from '../../client/index.ts'
+import { createBackend } from '../../client/server/index.ts'
+import { findUser, replaceIdentity } from '../../client/users.ts'
+import { body, shows, text } from '../documents/helpers.ts'
+import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
+import { codeOf, openClient } from '../support/clients.ts'
+import { type EdgeVars, LocalEdge } from '../support/local-edge.ts'
+import { Browser, SECRETS } from './login-app.ts'
+
+const ROOM = 'acme/board'
+const NEW_SECRETS = {
+  TOKEN_SECRET: 'a token secret that the first server never had',
+  IDENTITY_SECRET: 'an identity secret that the first server never had',
+}
+
+const folder = mkdtempSync(join(tmpdir(), 'waypost-secrets-'))
+afterAll(() => rmSync(folder, { recursive: true }))
+
+/** Other tests' edges have a BACKEND_SECRET. These have only what the tutorial sets. */
+const settings = (vars: EdgeVars) => ({ ADMIN_TOKEN, BACKEND_SECRET: '', ...vars })
+
+async function startEdge(vars: EdgeVars): Promise<LocalEdge> {
+  const edge = await LocalEdge.start({ vars: settings(vars), onLog: () => {} })
+  onTestFinished(() => edge.stop())
+  return edge
+}
+
+const logIn = (edge: LocalEdge, secrets: object, userId: string) =>
+  new Browser(edge.url, secrets).logIn(userId)
+
+function collectAlerts(waypost: Waypost): unknown[] {
+  const alerts: unknown[] = []
+  waypost.channel('alerts').on('message', (alert, { from }) => alerts.push([from.userId, alert]))
+  return alerts
+}
+
+describe('a backup', () => {
+  const file = join(folder, 'backup.gz')
+  let photo: Parameters<typeof attachments.download>[1]
+  let serverId: string
+
+  beforeAll(async () => {
+    const edge = await LocalEdge.start({ vars: settings(SECRETS) })
+    try {
+      const browser = await logIn(edge, SECRETS, 'ada')
+      const ada = await browser.connect()
+      const board = await openDocument(ada, { room: ROOM })
+      body(board).insert(0, 'the salaries')
+      photo = await board.attach(new Blob(['the payslip']))
+      await board.sync()
+
+      // Reading makes the backend store its own copy of the document.
+      await browser.backend.readDocument(ROOM)
+      await browser.backend.send('alerts', 'the bonus', { to: { userId: 'bob' } })
+      serverId = (await findUser(ada, SERVER_USER_ID)).id
+      await ada.close()
+
+      expect((await runCli(['backup', edge.url, file])).code).toBe(0)
+    } finally {
+      await edge.stop()
+    }
+  })
+
+  async function restoreWith(vars: EdgeVars): Promise<LocalEdge> {
+    const edge = await startEdge(vars)
+    expect((await runCli(['restore', edge.url, file])).code).toBe(0)
+    return edge
+  }
+
+  it('opens no document, attachment or mail under new secrets', async () => {
+    const edge = await restoreWith(NEW_SECRETS)
+    const browser = await logIn(edge, NEW_SECRETS, 'invented')
+    const thief = await browser.connect()
+    await expect(openDocument(thief, { room: ROOM })).rejects.toThrow('IDENTITY_SECRET')
+    expect(await codeOf(browser.backend.readDocument(ROOM))).toBe('identity-conflict')
+
+    // The thief owns this edge, and so can give its backend and its users new identities.
+    await edge.restart(settings({ ...NEW_SECRETS, BACKEND_KEY_VERSION: 2 }))
+    expect(text(await openDocument(thief, { room: ROOM }))).toBe('')
+    await expect(attachments.download(thief, photo)).rejects.toThrow()
+
+    const impostor = await logIn(edge, NEW_SECRETS, 'bob')
+    expect(await codeOf(impostor.connect())).toBe('identity-conflict')
+    const alerts = collectAlerts(await impostor.connect({ replace: { identity: true } }))
+    await browser.backend.send('alerts', 'later', { to: { userId: 'bob' } })
+    await expect.poll(() => alerts).toEqual([[SERVER_USER_ID, 'later']])
+  })
+
+  it("contains no plain text, and no value that yields the backend's identity", async () => {
+    const json = gunzipSync(readFileSync(file)).toString()
+    const values = [...new Set(json.match(/[\w+/-]{16,}/g))].map((value) =>
+      Buffer.from(value, 'base64'),
+    )
+    const everything = Buffer.concat([Buffer.from(json), ...values]).toString('latin1')
+    expect(everything).toContain(ROOM)
+    expect(everything.match(/the (salaries|payslip|bonus)/g)).toBeNull()
+
+    const edge = await startEdge({})
+    for (const [index, value] of values.filter(({ length }) => length === 32).entries()) {
+      const identity = { name: `guess-${index}`, secret: () => new Uint8Array(value) }
+      const guess = await openClient(edge.url, { identity, directory: folder, features: [] })
+      expect(guess.id).not.toBe(serverId)
+      await guess.close()
+    }
+  })
+
+  it('opens all of them under the same secrets, even after a start with the wrong one', async () => {
+    const edge = await restoreWith({ ...SECRETS, IDENTITY_SECRET: NEW_SECRETS.IDENTITY_SECRET })
+    const browser = await logIn(edge, SECRETS, 'bob')
+    expect(await codeOf(browser.backend.readDocument(ROOM))).toBe('identity-conflict')
+
+    await edge.restart(settings(SECRETS))
+    const bob = await browser.connect()
+    const alerts = collectAlerts(bob)
+
+    await shows(await openDocument(bob, { room: ROOM }), 'the salaries')
+    expect(await (await attachments.download(bob, photo)).text()).toBe('the payslip')
+    await expect.poll(() => alerts).toEqual([[SERVER_USER_ID, 'the bonus']])
+  })
+})
+
+it("gives a user, the backend and a room's document other keys in each network", async () => {
+  const edge = await startEdge(SECRETS)
+
+  async function keysIn(network: string): Promise<string[]> {
+    const backend = createBackend(SECRETS, { edge: edge.url, network })
+    const auth = (init: RequestInit) =>
+      backend.authorize(new Request('https://app.example/', init), { userId: 'admin' })
+
+    // The login must arrive at the same keys that the server has published for this user.
+    await backend.addUsers(['admin'])
+    const admin = await openClient(edge.url, { auth, network, directory: join(folder, network) })
+    const board = await openDocument(admin, { room: ROOM })
+
+    return [admin.id, (await findUser(admin, SERVER_USER_ID)).id, board.url]
+  }
+
+  const acme = await keysIn('acme')
+  const globex = await keysIn('globex')
+  expect(acme.filter((key) => globex.includes(key))).toEqual([])
+})
+
+it('needs BACKEND_SECRET on an edge without IDENTITY_SECRET, and prefers it to that', async () => {
+  const { TOKEN_SECRET } = SECRETS
+  const edge = await startEdge({ TOKEN_SECRET })
+  const browser = await logIn(edge, SECRETS, 'ada')
+  const ada = await browser.connect()
+  await expect(openDocument(ada, { room: ROOM })).rejects.toThrow('BACKEND_SECRET')
+  await expect(browser.backend.readDocument(ROOM)).rejects.toThrow('BACKEND_SECRET')
+  await browser.backend.revoke('bob')
+
+  const BACKEND_SECRET = 'a secret from which only the backend is derived'
+  await edge.restart(settings({ TOKEN_SECRET, BACKEND_SECRET }))
+  await browser.backend.editDocument(ROOM, (doc) => doc.getText('body').insert(0, 'kept'))
+
+  await edge.restart(settings({ ...SECRETS, BACKEND_SECRET }))
+  await shows(await openDocument(ada, { room: ROOM }), 'kept')
+})
+
+it('goes on with new keys after IDENTITY_SECRET has leaked', async () => {
+  const edge = await startEdge(SECRETS)
+  const laptop = await logIn(edge, SECRETS, 'ada')
+  const oldAda = await laptop.connect()
+  const oldAlerts = collectAlerts(oldAda)
+  const oldBoard = await openDocument(oldAda, { room: ROOM })
+  for (const document of [oldBoard, await openDocument(oldAda, 'diary')]) {
+    body(document).insert(0, 'kept')
+    await document.sync()
+  }
+
+  await laptop.backend.send('alerts', 'before', { to: { userId: 'ada' } })
+  await expect.poll(() => oldAlerts).toHaveLength(1)
+  const oldBob = await (await logIn(edge, SECRETS, 'bob')).connect()
+  await Promise.all([oldAda.close(), oldBob.close()])
+
+  // The operator's steps.
+  const saved = Y.encodeStateAsUpdate(await laptop.backend.readDocument(ROOM))
+  await laptop.backend.deleteDocument(ROOM)
+  await edge.restart(settings({ ...NEW_SECRETS, BACKEND_KEY_VERSION: 2 }))
+  const backend = createBackend(NEW_SECRETS, { edge: edge.url })
+  await backend.editDocument(ROOM, (doc) => Y.applyUpdate(doc, saved))
+
+  // Ada returns on a device that has her old keys, and keeps her own documents.
+  const { directory } = laptop
+  const browser = await logIn(edge, NEW_SECRETS, 'ada')
+  const { lost } = await replaceIdentity(await browser.connect({ directory }))
+  const ada = await browser.connect({ directory })
+  expect(lost).toEqual([])
+  expect(ada.id).not.toBe(oldAda.id)
+  await shows(await openDocument(ada, 'diary'), 'kept')
+
+  // Her stored copy of the room's document may open once more, until she learns of its deletion.
+  const openBoard = async () => {
+    await using board = await openDocument(ada, { room: ROOM })
+    await board.sync()
+    return { isNew: board.url !== oldBoard.url, text: text(board) }
+  }
+  await expect.poll(openBoard).toEqual({ isNew: true, text: 'kept' })
+
+  const alerts = collectAlerts(ada)
+  await backend.send('alerts', 'after', { to: { userId: 'ada' } })
+  await expect.poll(() => alerts).toEqual([[SERVER_USER_ID, 'after']])
+
+  // Bob returns on a new device, and starts afresh.
+  const phone = await logIn(edge, NEW_SECRETS, 'bob')
+  expect(await codeOf(phone.connect())).toBe('identity-conflict')
+  const bob = await phone.connect({ replace: { identity: true } })
+  expect(bob.id).not.toBe(oldBob.id)
+  await shows(await openDocument(bob, { room: ROOM }), 'kept')
+
+  // The backend replaces its identity only once, so a wrong secret is still refused afterwards.
+  await edge.restart(settings({ ...NEW_SECRETS, ...SECRETS, BACKEND_KEY_VERSION: 2 }))
+  expect(await codeOf(laptop.backend.readDocument(ROOM))).toBe('identity-conflict')
+})
