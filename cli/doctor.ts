@@ -236,7 +236,8 @@ export function explainLostMessage(error: WaypostError, { token }: Platform) {
   if (code === 'not-allowed' && hasToken) {
     return {
       what: `The edge refuses the token: ${message}.`,
-      advice: 'If the token is for another network, or allows only some rooms, pass --network and --room.',
+      advice:
+        'If the token is for another network, or allows only some rooms, pass --network and --room.',
     }
   }
 

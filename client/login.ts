@@ -3,8 +3,8 @@
 // reached, it opens the identity of the device's last user.
 //
 // The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
-// the user's id and network, a token for the edge, and the id of the user's identity if there is one yet. With
-// the option `replace: { identity: true }`, the user gets a new identity.
+// the user's id and network, a token for the edge, and the id of the user's identity if there is
+// one yet. With the option `replace: { identity: true }`, the user gets a new identity.
 //
 // A device that does not have the identity yet derives it from a *secret*. The server issues that,
 // unless the page that calls `connect()` passes a function for it in the option `secret`.
@@ -26,7 +26,12 @@ import { type FirstRequest, sendFirstRequest } from './core/edge/login-request.t
 import { checkServerHasNoSecret, chooseSecret } from './core/edge/login-secret.ts'
 import { LoginSession } from './core/edge/login-session.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
-import { formatUser, type NetworkUser, parseUser, toIdentityName } from './core/identity/identity-name.ts'
+import {
+  formatUser,
+  type NetworkUser,
+  parseUser,
+  toIdentityName,
+} from './core/identity/identity-name.ts'
 import { followAccess } from './login-access.ts'
 import { followClaims } from './login-claims.ts'
 
@@ -36,7 +41,8 @@ interface LoginOptions extends ConnectOptions {
 }
 
 /**
- * Opens the client once the user is known. Its options have `network`, `identity` and `token`, but no `auth`.
+ * Opens the client once the user is known. Its options have `network`, `identity` and `token`, but
+ * no `auth`.
  */
 type OpenClient = (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>
 
@@ -101,10 +107,12 @@ async function openAsUser(
   // Open the client, and make sure that its identity is the one that the server knows.
   const identity = { name: location.name, secret, ...(directory !== undefined && { directory }) }
   const token = () => requestToken(session)
-  const client = await open({ ...clientOptions, network, identity, token }, session).catch((error) => {
-    const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
-    throw isConflict ? conflictError(session) : error
-  })
+  const client = await open({ ...clientOptions, network, identity, token }, session).catch(
+    (error) => {
+      const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
+      throw isConflict ? conflictError(session) : error
+    },
+  )
 
   if (!isReplacing && serverKnowsOtherIdentity(session, client.api.id)) {
     await client.close()

@@ -148,11 +148,13 @@ export async function authorize(
 }
 
 /**
- * The page names the user for whom it was opened. If someone else has logged in since, or the user has moved to another network, the page
- * must not act on that login, for example by ending it. So its request becomes a plain `connect`.
+ * The page names the user for whom it was opened. If someone else has logged in since, or the user
+ * has moved to another network, the page must not act on that login, for example by ending it. So
+ * its request becomes a plain `connect`.
  */
 function restrictToUser(request: LoginRequest, { network, userId }: Login): LoginRequest {
-  const isSameUser = (request.userId ?? userId) === userId && (request.network ?? network) === network
+  const isSameUser =
+    (request.userId ?? userId) === userId && (request.network ?? network) === network
   return isSameUser ? request : { action: 'connect' }
 }
 

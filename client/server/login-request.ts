@@ -38,7 +38,9 @@ export async function readRequest(request: Request): Promise<ParsedRequest> {
 function parseRequest(text: string): LoginRequest | undefined {
   try {
     const { action, userId, network, wantsSecret, missingUserId = '' } = JSON.parse(text)
-    const hasValidUser = [userId, network].every((name) => name === undefined || typeof name === 'string')
+    const hasValidUser = [userId, network].every(
+      (name) => name === undefined || typeof name === 'string',
+    )
     if (!LOGIN_ACTIONS.includes(action) || !hasValidUser || typeof missingUserId !== 'string') {
       return undefined
     }

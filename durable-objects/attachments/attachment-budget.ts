@@ -1,6 +1,6 @@
 // The service that limits how much storage attachments (files that clients upload to the edge) may
-// use in each network. stored-attachment.ts calls `chargeChunk` before it stores a chunk, and `release` when it
-// deletes a file. The rules are in protocol/attachments/budget.ts.
+// use in each network. stored-attachment.ts calls `chargeChunk` before it stores a chunk, and
+// `release` when it deletes a file. The rules are in protocol/attachments/budget.ts.
 //
 // We record what each attachment was charged, so that a repeated call neither charges nor credits
 // it twice. Those records also serve as the list of all attachments.
@@ -26,7 +26,11 @@ import {
 } from '../../protocol/attachments/service.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
-import { readScales, type ScaleSettings, type Scales } from '../../protocol/core/edge/budget/limits.ts'
+import {
+  readScales,
+  type ScaleSettings,
+  type Scales,
+} from '../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import {
   fromStoredPayer,
@@ -129,7 +133,9 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
   storedBytes(): Map<string, number> {
     const rows = this.#storage.kv.list<UploadTotals>({ prefix: TOTALS_PREFIX })
-    return new Map(Array.from(rows, ([key, totals]) => [key.slice(TOTALS_PREFIX.length), totals.storedBytes]))
+    return new Map(
+      Array.from(rows, ([key, totals]) => [key.slice(TOTALS_PREFIX.length), totals.storedBytes]),
+    )
   }
 
   #planCharge(objectName: string, chunk: ChunkCharge): ChargePlan {

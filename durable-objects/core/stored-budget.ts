@@ -1,14 +1,22 @@
 // The `budget` service, which limits how much each network writes to storage. Before an object
 // writes on behalf of a client, it calls `draw` to charge that client's account, the *payer*. The
-// accounting is done by a ledger in protocol/core/edge/budget/machine.ts, and this class stores
-// one for each network. The platform delays each response until earlier writes are durable, so no approved
-// charge is lost in a restart.
+// accounting is done by a ledger in protocol/core/edge/budget/machine.ts, and this class stores one
+// for each network. The platform delays each response until earlier writes are durable, so no
+// approved charge is lost in a restart.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
-import type { BudgetService, BudgetStatus, BudgetUsage } from '../../protocol/core/edge/budget/budget.ts'
+import type {
+  BudgetService,
+  BudgetStatus,
+  BudgetUsage,
+} from '../../protocol/core/edge/budget/budget.ts'
 import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
-import { readScales, type ScaleSettings, type Scales } from '../../protocol/core/edge/budget/limits.ts'
+import {
+  readScales,
+  type ScaleSettings,
+  type Scales,
+} from '../../protocol/core/edge/budget/limits.ts'
 import {
   type Amount,
   type Cost,

@@ -16,8 +16,8 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
@@ -77,7 +77,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
-  readonly #budget = new Budget(this.env, networkOfRoom(this.ctx.id.name ?? ''), Date.now, logFailure)
+  readonly #budget = new Budget(
+    this.env,
+    networkOfRoom(this.ctx.id.name ?? ''),
+    Date.now,
+    logFailure,
+  )
   readonly #attachments = new AttachmentList(this.ctx, this.env)
   readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendLiveFrame(frame))
   readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)

@@ -182,7 +182,8 @@ function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale
   const { payer, remaining: needed, senderBytes } = upload
   const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + needed.bytes
   const payerBytesMax = PAYER_STORED_BYTES_MAX * scales.payer
-  const reservedBytes = senderBytes === undefined ? 0 : PAYER_UPLOADS.bytes * scales.payer + senderBytes
+  const reservedBytes =
+    senderBytes === undefined ? 0 : PAYER_UPLOADS.bytes * scales.payer + senderBytes
   if (payerBytes > payerBytesMax - reservedBytes) {
     return `the storage for the attachments of this address or user is full; ${RAISE_PAYER}`
   }

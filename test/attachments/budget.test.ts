@@ -9,7 +9,11 @@ import {
   uploadCost,
 } from '../../protocol/attachments/budget.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { NETWORK_BUDGET, readScales, STORED_BYTES_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import {
+  NETWORK_BUDGET,
+  readScales,
+  STORED_BYTES_MAX,
+} from '../../protocol/core/edge/budget/limits.ts'
 
 const PHOTO = uploadCost(3_000_000)
 

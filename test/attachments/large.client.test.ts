@@ -36,7 +36,9 @@ it('streams 100 MB in both directions without holding it in memory', async () =>
     await appendFile(path, randomBytes(MB))
   }
 
-  await using edge = await startCloudEdge({ vars: { ATTACHMENT_BUDGET_SCALE: 3, USER_BUDGET_SCALE: '3' } })
+  await using edge = await startCloudEdge({
+    vars: { ATTACHMENT_BUDGET_SCALE: 3, USER_BUDGET_SCALE: '3' },
+  })
   const ada = await openClient(edge.url)
   await attachments.upload(ada, new Blob(['loads the code']))
   await edge.resetMeters()

@@ -46,7 +46,7 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
   async function attachReceived(file: Attachment, senderBytes: number) {
     const cost = uploadCost(file.size)
     const upload = { payer: 0, cost, remaining: cost, senderBytes, nowMs: Date.now() }
-    const result = charge(totals, upload, 1)
+    const result = charge(totals, upload, { network: 1, payer: 1 })
     if (result.kind === 'refused' || file.size > optionalBytesMax) {
       refusedNames.push(file.name)
       throw new WaypostError('quota', 'the budget is used up')

@@ -19,7 +19,9 @@ async function readLate(handler: () => Promise<Response>) {
 }
 
 test('keeps an answer that names another user', async () => {
-  const answer = await readLate(async () => Response.json({ token: 'token', network: 'default', userId: 'eve' }))
+  const answer = await readLate(async () =>
+    Response.json({ token: 'token', network: 'default', userId: 'eve' }),
+  )
   expect(answer).toMatchObject({ userId: 'eve' })
 })
 

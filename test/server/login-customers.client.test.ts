@@ -3,6 +3,7 @@
 
 import { stripTypeScriptTypes } from 'node:module'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachments } from '../../client/attachments.ts'
 import { openDht } from '../../client/dht.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
@@ -10,7 +11,6 @@ import type { ConnectOptions, Room, Waypost } from '../../client/index.ts'
 import { type Access, createBackend } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { findUser } from '../../client/users.ts'
-import type { TestEdge } from '../../cli/test-edge.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { waitOutMidnight } from '../support/midnight.ts'
@@ -35,7 +35,12 @@ let app: App
 beforeAll(async () => {
   await waitOutMidnight()
   edge = await startCloudEdge({
-    vars: { ...SECRETS, NETWORK_VIEW: 'open', RATE_ADDRESS_PER_SECOND: 0, TEST_RATE_PEER_PER_SECOND: 0 },
+    vars: {
+      ...SECRETS,
+      NETWORK_VIEW: 'open',
+      RATE_ADDRESS_PER_SECOND: 0,
+      TEST_RATE_PEER_PER_SECOND: 0,
+    },
     cloud: { latencyMs: 0, isolates: 1 },
   })
 
@@ -48,7 +53,10 @@ afterAll(() => edge.close())
 /** Runs a sample with these values in place of its imports, and resolves to `result`. */
 function runSample<Result>(sample: string, scope: object, result: string): Promise<Result> {
   const code = stripTypeScriptTypes(sample).replaceAll(/^import .*|^export /gm, '')
-  const run = new Function(...Object.keys(scope), `return (async () => { ${code}; return ${result} })()`)
+  const run = new Function(
+    ...Object.keys(scope),
+    `return (async () => { ${code}; return ${result} })()`,
+  )
   return run(...Object.values(scope))
 }
 
@@ -103,10 +111,12 @@ it('creates no object for a network that no token names', async () => {
 
   const eve = await enter('invented', { network: 'globex', userId: 'eve' })
   expect(await codeOf(eve.join('lobby'))).toBe('not-allowed')
-  expect(await codeOf(openDocument(eve, { room: 'lobby' }).then((copy) => copy.sync()))).toBe('not-allowed')
+  expect(await codeOf(openDocument(eve, { room: 'lobby' }).then((copy) => copy.sync()))).toBe(
+    'not-allowed',
+  )
 
   const ofWholeEdge = /^ServiceObject#(budget|drain|metrics)\./
-  const calls = Object.keys((await edge.meters()).by.objectRequests)
+  const calls = Object.keys((await edge.meters()).by.calls)
   expect(calls.filter((call) => !ofWholeEdge.test(call))).toEqual([])
   expect((await fetch(`${edge.url}/network/topology?network=invented`)).status).toBe(401)
 })
@@ -144,16 +154,18 @@ it("keeps a customer's users from being found, written to or shared with by anot
   const to = { userId: 'ada' }
 
   expect(await findUser(bob, 'ada')).toMatchObject({ id: ada.id })
-  expect(await codeOf(findUser(eve, 'ada'))).toBe('not-found')
+  expect(await codeOf(findUser(eve, 'ada'))).toBe('user-unknown')
 
   // Her mailbox takes nothing from Eve, who therefore cannot fill it.
-  expect(await codeOf(eve.channel('direct').send('Spam', { to }))).toBe('not-found')
-  await expect(eve.channel('direct').send('Spam', { to: ada.id, timeoutMs: 2_000 })).rejects.toThrow()
+  expect(await codeOf(eve.channel('direct').send('Spam', { to }))).toBe('user-unknown')
+  await expect(
+    eve.channel('direct').send('Spam', { to: ada.id, timeoutMs: 2_000 }),
+  ).rejects.toThrow()
   await bob.channel('direct').send('Hello', { to })
   await expect.poll(() => inbox).toEqual(['Hello'])
 
   const bait = await openDocument(eve, 'Salaries 2027')
-  expect(await codeOf(bait.members.add(to, 'write'))).toBe('not-found')
+  expect(await codeOf(bait.members.add(to, 'write'))).toBe('user-unknown')
   await (await openDocument(bob, 'Agenda')).members.add(to, 'write')
   const listNames = async () => (await listDocuments(ada)).map(({ name }) => name)
   await expect.poll(listNames).toEqual(['Agenda'])
@@ -175,7 +187,7 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
   await plan.sync()
 
   const { waypost: mia } = await openPage('mia')
-  expect(mia.status().network).toBe('globex')
+  expect(await codeOf(findUser(mia, 'bob'))).toBe('user-unknown')
   expect(mia.id).not.toBe(before.waypost.id)
   expect(await listDocuments(mia)).toEqual([])
   await expect(openDocument(mia, plan.url).then((copy) => copy.sync())).rejects.toThrow()
@@ -196,15 +208,22 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
 
 it('starts offline in the network of the last login', async () => {
   const { id } = await logIn('ada')
-  const auth = () => Promise.reject(new TypeError('Failed to fetch'))
+  const device = deviceOf('ada')
+  const auth = vi.fn(device.auth).mockRejectedValueOnce(new TypeError('Failed to fetch'))
 
-  const offline = await openClient(edge.url, { ...deviceOf('ada'), auth })
-  expect([offline.id, offline.userId, offline.status().network]).toEqual([id, 'ada', 'acme'])
+  const ada = await openClient(edge.url, { ...device, auth })
+  expect([ada.id, ada.userId]).toEqual([id, 'ada'])
+
+  const { lobby } = await openPage('bob')
+  await ada.join('lobby')
+  await expect.poll(() => lobby.peers.map(({ userId }) => userId)).toEqual(['ada'])
 })
 
 it('says where the network belongs if the page or the access names it', async () => {
   const advice = 'createBackend(env, { network })'
-  await expect(openClient(edge.url, { ...deviceOf('ada'), network: 'acme' })).rejects.toThrow(advice)
+  await expect(openClient(edge.url, { ...deviceOf('ada'), network: 'acme' })).rejects.toThrow(
+    advice,
+  )
 
   const access = { userId: 'ada', network: 'acme' }
   const backend = createBackend(SECRETS, { edge: edge.url })
@@ -216,7 +235,9 @@ it('says where the network belongs if the page or the access names it', async ()
 it('backs up networks that are not listed', async () => {
   await logIn('ada')
   const { objects } = await getJson('/v1/backup/objects', AS_ADMIN)
-  expect(objects).toContainEqual(expect.objectContaining({ name: expect.stringMatching(/^acme\//) }))
+  expect(objects).toContainEqual(
+    expect.objectContaining({ name: expect.stringMatching(/^acme\//) }),
+  )
   expect((await getJson('/v1/backup/objects?network=acme', AS_ADMIN)).objects).not.toEqual([])
 })
 
@@ -236,8 +257,11 @@ describe('budgets', () => {
   }
 
   /** Returns what happens if the user tries to spend more. */
-  const tryAs = async (network: string, userId: string, spend: (user: Waypost) => Promise<string>) =>
-    spend(await enterAsUser(network, userId))
+  const tryAs = async (
+    network: string,
+    userId: string,
+    spend: (user: Waypost) => Promise<string>,
+  ) => spend(await enterAsUser(network, userId))
 
   it('of attachments are separate, and a larger one serves more users instead of the same ones', async () => {
     const upload = (user: Waypost) => codeOf(attachments.upload(user, new Blob(['x'])))
@@ -257,7 +281,7 @@ describe('budgets', () => {
       codeOf((await openDht(user)).put(crypto.getRandomValues(new Uint8Array(10))))
 
     // This is one write for each user.
-    await edge.deploy({ vars: { BUDGET_SCALE: '0.002' } })
+    await edge.deploy({ vars: { BUDGET_SCALE: '0.0025' } })
     await exhaust('initech', write)
     expect(await tryAs('umbrella', 'user-0', write)).toBe('none')
 
@@ -265,14 +289,14 @@ describe('budgets', () => {
     expect(health).toMatchObject({ status: 'ok', budget: { lowNetworks: ['initech'] } })
     expect(health.warning).toContain('1 network')
 
-    await edge.deploy({ vars: { BUDGET_SCALE: '1', USER_BUDGET_SCALE: '0.002' } })
+    await edge.deploy({ vars: { BUDGET_SCALE: '1', USER_BUDGET_SCALE: '0.0025' } })
     expect(await tryAs('initech', 'user-0', write)).toBe('quota')
     expect(await tryAs('initech', 'newcomer', write)).toBe('none')
     expect((await getJson('/health', AS_ADMIN)).warning).toBeUndefined()
   })
 
   it('are shared on an open edge, where strangers can invent networks', async () => {
-    const vars = { TOKEN_SECRET: null, NETWORKS: '*', USER_BUDGET_SCALE: '0.002' }
+    const vars = { TOKEN_SECRET: null, NETWORKS: '*', USER_BUDGET_SCALE: '0.0025' }
     await edge.deploy({ vars })
     const url = edge.urlFrom('203.0.113.7')
     async function writeIn(network: string) {

@@ -252,9 +252,11 @@ async function metrics(c: EdgeContext, page: MetricsPage): Promise<void> {
   page.gauge('waypost_attachment_bytes', 'Storage that the attachments of all networks take.', [
     ['', totalBytes],
   ])
-  page.gauge('waypost_attachment_fullest_bytes', 'Storage of the network with the most attachments.', [
-    [labels({ network }), fullestBytes],
-  ])
+  page.gauge(
+    'waypost_attachment_fullest_bytes',
+    'Storage of the network with the most attachments.',
+    [[labels({ network }), fullestBytes]],
+  )
   page.gauge('waypost_attachment_limit_bytes', "Storage that one network's attachments may take.", [
     ['', ATTACHMENTS_STORED_BYTES_MAX * scale],
   ])

@@ -14,7 +14,10 @@ import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
 /** The number of accounts that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8
 
-/** Returns the account of the user, or else of the address, marked with whether this request may use its reserve. */
+/**
+ * Returns the account of the user, or else of the address, marked with whether this request may use
+ * its reserve.
+ */
 export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const isLimitedUser = userId !== undefined && addressToLimit(c.req.raw, c.env) !== undefined
   const payer = await (isLimitedUser ? getUserPayer(c, userId) : getAddressPayer(c.req.raw, c.env))
@@ -81,7 +84,9 @@ export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
 
 /** Like `pay`, for an optional write. Resolves to false if that must be skipped. */
 export async function tryToPay(c: EdgeContext, cost: Cost): Promise<boolean> {
-  const budget = new Budget(c.env, c.get('network'), Date.now, (problem, error) => logFailure(problem)(error))
+  const budget = new Budget(c.env, c.get('network'), Date.now, (problem, error) =>
+    logFailure(problem)(error),
+  )
   return budget.tryToPay(await getPayer(c), cost)
 }
 

@@ -65,7 +65,8 @@ export const documents: EdgeFeature = {
 /**
  * Called when the caller has been refused a room's document. The user may still have the document's
  * key from earlier, so we notify the features in the background, and one of them can withdraw it.
- * We skip that if the token is for another network, whose user is someone else even with the same id.
+ * We skip that if the token is for another network, whose user is someone else even with the same
+ * id.
  */
 export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
   // `access` is what the application's `authorize` hook has granted. If the request was refused

@@ -24,7 +24,8 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
   readonly features?: readonly Feature[]
   /**
    * Peers in different networks cannot see or reach each other. The default network is named
-   * 'default'. Any other name must be that of the token, or on an open edge be listed in the setting NETWORKS. With `auth`, your server chooses the network, so leave this out.
+   * 'default'. Any other name must be that of the token, or on an open edge be listed in the
+   * setting NETWORKS. With `auth`, your server chooses the network, so leave this out.
    */
   readonly network?: string
   /**

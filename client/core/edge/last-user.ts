@@ -6,8 +6,8 @@ import { formatUser, fromIdentityName } from '../identity/identity-name.ts'
 import { type Auth, lastUserKey, pageStorage } from './login-request.ts'
 
 /**
- * Users are in the form of `formatUser` here. A page keeps the last one in `localStorage`. Node and workers have none, so there the last user
- * is the owner of the only stored identity.
+ * Users are in the form of `formatUser` here. A page keeps the last one in `localStorage`. Node and
+ * workers have none, so there the last user is the owner of the only stored identity.
  */
 export class LastUser {
   readonly #key: string

@@ -179,6 +179,10 @@ export function loginEndedError(answer: LoginAnswer): WaypostError {
 
   const hint = 'Connect again.'
   return signedOutError(
-    new WaypostError('identity-conflict', 'another user has logged in, or this one has moved to another network', { hint }),
+    new WaypostError(
+      'identity-conflict',
+      'another user has logged in, or this one has moved to another network',
+      { hint },
+    ),
   )
 }

@@ -1,6 +1,7 @@
 // Reads the answers of the application's login handler, which come from `backend.authorize()`.
 //
-// If a user is logged in, the answer is a *grant*, which has the user's id and network, and a token.
+// If a user is logged in, the answer is a *grant*, which has the user's id and network, and a
+// token.
 
 import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'

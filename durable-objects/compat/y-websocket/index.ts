@@ -18,8 +18,8 @@ import {
   syncFrame,
 } from '../../../protocol/compat/y-websocket/frames.ts'
 import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
-import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
@@ -76,7 +76,12 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   protected readonly className = 'YWebsocketRoom'
   #document = new StoredYDoc(this.ctx.storage)
   readonly #documentExpiry = new Expiry(this.ctx.storage)
-  readonly #budget = new Budget(this.env, networkOfRoom(this.ctx.id.name ?? ''), Date.now, logFailure)
+  readonly #budget = new Budget(
+    this.env,
+    networkOfRoom(this.ctx.id.name ?? ''),
+    Date.now,
+    logFailure,
+  )
   readonly #buffered = new Map<WebSocket, BufferedUpdates>()
   #bufferedBytes = 0
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */

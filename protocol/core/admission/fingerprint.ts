@@ -41,7 +41,9 @@ export function noteAuthorizeHook(): void {
   hasAuthorizeHook = true
 }
 
-/** Lets a Durable Object tell whether the edge admits only users whom the application authorizes. */
+/**
+ * Lets a Durable Object tell whether the edge admits only users whom the application authorizes.
+ */
 export function isClosedEdge(env: object): boolean {
   const { TOKEN_SECRET, TOKEN_JWKS_URL } = env as Record<string, unknown>
   return hasAuthorizeHook || Boolean(TOKEN_SECRET || TOKEN_JWKS_URL)

@@ -38,7 +38,11 @@ describe('an access', () => {
       userId: { valid: ['ada'], invalid: [1], expected: 'a string' },
       loggedInAt: date,
       claims: { valid: [{ a: 1 }], invalid: [[], null, 'a'], expected: 'an object' },
-      network: { valid: ['a'], invalid: [['a'], 'a*', '', null], expected: 'the name of a network' },
+      network: {
+        valid: ['a'],
+        invalid: [['a'], 'a*', '', null],
+        expected: 'the name of a network',
+      },
       rooms: names,
       documents: names,
       readOnly: names,

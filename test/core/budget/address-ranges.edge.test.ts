@@ -9,10 +9,7 @@ import type { Env } from '../../../workers/core/feature.ts'
 async function payersOf(addressAt: (index: number) => string): Promise<number> {
   const payers = Array.from({ length: 256 }, (_, index) => {
     const headers = { 'CF-Connecting-IP': addressAt(index) }
-    return getAddressPayer(
-      new Request('https://edge.example', { headers }),
-      env as unknown as Env,
-    )
+    return getAddressPayer(new Request('https://edge.example', { headers }), env as unknown as Env)
   })
 
   return new Set(await Promise.all(payers)).size

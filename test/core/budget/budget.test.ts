@@ -5,7 +5,10 @@ import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import {
   NETWORK_BUDGET,
   PAYER_BUDGET,
-  STORED_BYTES_MAX, readScales, type ScaleSettings } from '../../../protocol/core/edge/budget/limits.ts'
+  readScales,
+  type ScaleSettings,
+  STORED_BYTES_MAX,
+} from '../../../protocol/core/edge/budget/limits.ts'
 import {
   type Amount,
   type Cost,
@@ -42,7 +45,8 @@ describe('the ledger', () => {
   })
 
   it('gives a payer no more when only the budget of the network is raised', () => {
-    const grantsWith = (settings: ScaleSettings) => drain(new Ledger(readScales(settings)), 1, WRITE, DAY_MS).grants
+    const grantsWith = (settings: ScaleSettings) =>
+      drain(new Ledger(readScales(settings)), 1, WRITE, DAY_MS).grants
 
     expect(grantsWith({ BUDGET_SCALE: '20' })).toBe(grantsWith({}))
     expect(grantsWith({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '2' })).toBe(2 * grantsWith({}))
@@ -57,7 +61,9 @@ describe('the ledger', () => {
     expect(ledger.state.total.rows).toBeLessThanOrEqual(NETWORK_BUDGET.rows)
     const restarted = new Ledger(readScales({}), ledger.state)
     expect(restarted.describeExhausted(2 * DAY_MS - 1)).toContain('of this network is used up')
-    expect(new Ledger(readScales({}, 2), ledger.state).describeExhausted(2 * DAY_MS - 1)).toBeUndefined()
+    expect(
+      new Ledger(readScales({}, 2), ledger.state).describeExhausted(2 * DAY_MS - 1),
+    ).toBeUndefined()
     expect(restarted.describeExhausted(2 * DAY_MS)).toBeUndefined()
   })
 
@@ -113,7 +119,8 @@ describe('allowances', () => {
 
     return {
       calls,
-      newBudget: () => new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, 'default', () => nowMs),
+      newBudget: () =>
+        new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, 'default', () => nowMs),
     }
   }
 

@@ -5,7 +5,9 @@ import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import {
   NETWORK_RESERVE,
   PAYER_RESERVE,
-  REFILLS_PER_DAY, readScales } from '../../../protocol/core/edge/budget/limits.ts'
+  REFILLS_PER_DAY,
+  readScales,
+} from '../../../protocol/core/edge/budget/limits.ts'
 import { Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
 import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 

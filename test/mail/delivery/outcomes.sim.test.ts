@@ -199,7 +199,8 @@ it('lets only unsent mail follow a user to a new identity, in order', async () =
   await ada.send([1, 2], { timeoutMs: 5 * SECOND })
 
   const secret = () =>
-    team.sdk.createIdentitySecret('another secret that is just as long as the first', { network: 'default',
+    team.sdk.createIdentitySecret('another secret that is just as long as the first', {
+      network: 'default',
       userId: 'bob',
     })
   const successor = new Correspondent(team.device('bob', 'phone'))
@@ -491,7 +492,8 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   const capacity = count * 0.75
   const { team, ada, bob } = await start({
     TEST_MAILBOX_MESSAGES_MAX: String(count),
-    BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20',
+    BUDGET_SCALE: '20',
+    USER_BUDGET_SCALE: '20',
   })
   const bytesBefore = ada.device.disk.bytes
   await bob.tab.close()

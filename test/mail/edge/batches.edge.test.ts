@@ -103,7 +103,8 @@ it('draws exactly the cost of a batch from the budget, and refunds the envelopes
     freezeClock()
     const ledger = serviceClient<BudgetService>(env as unknown as ServiceEnv, 'budget')
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
-    const readBytesToday = async () => (await ledger.status({ withUsage: true })).usage?.today.bytes ?? 0
+    const readBytesToday = async () =>
+      (await ledger.status({ withUsage: true })).usage?.today.bytes ?? 0
     const before = await readBytesToday()
     const headers = { 'CF-Connecting-IP': '203.0.113.69' }
 

@@ -167,8 +167,8 @@ async function refuseDenied(
     return { status: 403, code: 'token-expired', message: reason, detail: reason }
   }
 
-  // `onDenied` calls Durable Objects, which strangers must not be able to trigger at will. Each call
-  // also counts against the peer's rate limit.
+  // `onDenied` calls Durable Objects, which strangers must not be able to trigger at will. Each
+  // call also counts against the peer's rate limit.
   if (onDenied !== undefined && !isStranger(c, denial)) {
     const limitRefusal = await checkRateLimitAndBan(c, peer)
     if (limitRefusal === undefined) {

@@ -74,7 +74,8 @@ export function findUnlistedNetwork(c: EdgeContext): string | undefined {
   const fromQuery = c.req.queries('network') ?? []
 
   return [fromRoute, ...fromQuery].find(
-    (network) => network !== DEFAULT_NETWORK && !matches(NETWORKS, network) && isNetworkName(network),
+    (network) =>
+      network !== DEFAULT_NETWORK && !matches(NETWORKS, network) && isNetworkName(network),
   )
 }
 

@@ -34,7 +34,10 @@ let cached:
   | { readonly atMs: number; readonly check: Promise<CheckResult<BudgetStatus>> }
   | undefined
 
-export async function checkBudget(c: EdgeContext, options?: { withUsage: boolean }): Promise<CheckResult<BudgetStatus>> {
+export async function checkBudget(
+  c: EdgeContext,
+  options?: { withUsage: boolean },
+): Promise<CheckResult<BudgetStatus>> {
   const result = await timeCall(() => serviceClient<BudgetService>(c.env, 'budget').status(options))
   const reason = result.value?.exhausted
   return reason === undefined ? result : { ...result, status: 'quota', reason }

@@ -52,7 +52,15 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       budget: s.optional(
         s.described(
           'Included only for requests with the admin token',
-          s.object({ rowsToday: s.count, bytesToday: s.count, storedBytes: s.count, lowNetworks: s.described('The networks besides `default` whose budget is running out', s.list(s.networkName)) }),
+          s.object({
+            rowsToday: s.count,
+            bytesToday: s.count,
+            storedBytes: s.count,
+            lowNetworks: s.described(
+              'The networks besides `default` whose budget is running out',
+              s.list(s.networkName),
+            ),
+          }),
         ),
       ),
     },
@@ -112,7 +120,10 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
     return refusal
   }
 
-  const [budgetCheck, probes] = await Promise.all([checkBudget(c, { withUsage: true }), probeClasses(c, classes)])
+  const [budgetCheck, probes] = await Promise.all([
+    checkBudget(c, { withUsage: true }),
+    probeClasses(c, classes),
+  ])
 
   const objects: Record<string, ProbeReport> = {}
   for (const { name, status, latencyMs, reason } of probes) {
@@ -131,7 +142,14 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
 }
 
 function describeUsage({ usage, lowNetworks }: BudgetStatus): BudgetUsage | undefined {
-  return usage && { rowsToday: usage.today.rows, bytesToday: usage.today.bytes, storedBytes: usage.storedBytes, lowNetworks }
+  return (
+    usage && {
+      rowsToday: usage.today.rows,
+      bytesToday: usage.today.bytes,
+      storedBytes: usage.storedBytes,
+      lowNetworks,
+    }
+  )
 }
 
 /** Builds the response from the deciding check and this isolate's recent load shedding. */
@@ -156,7 +174,9 @@ function budgetWarning(status: BudgetStatus | undefined): string | undefined {
 
   if (status.payerShare >= 1) {
     const count = status.lowNetworks.length
-    return count === 0 ? undefined : `the storage budget of ${plural(count, 'network')} is running out or used up; the admin token shows which`
+    return count === 0
+      ? undefined
+      : `the storage budget of ${plural(count, 'network')} is running out or used up; the admin token shows which`
   }
 
   const percent = Math.floor(100 * status.payerShare)

@@ -10,7 +10,10 @@ import {
 } from '../../../protocol/core/admission/limits.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
-import { BUDGET_SCALE_SETTING, USER_BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
+import {
+  BUDGET_SCALE_SETTING,
+  USER_BUDGET_SCALE_SETTING,
+} from '../../../protocol/core/edge/budget/limits.ts'
 import { SOCKETS_PER_ADDRESS_SETTING } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import { type NamedEdge, parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'

@@ -1,6 +1,6 @@
-// Charges the writes of the Worker and the Durable Objects to the storage budgets. Each network's totals are
-// kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request to the
-// ledger for part of a budget.
+// Charges the writes of the Worker and the Durable Objects to the storage budgets. Each network's
+// totals are kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request
+// to the ledger for part of a budget.
 //
 // To reduce calls to the ledger, each isolate holds an *allowance* for each payer: the amount that
 // it has drawn but not yet spent (allowance.ts). Everything is drawn before it is spent, so no
@@ -57,7 +57,9 @@ export interface BudgetService {
 
 type LogFailure = (problem: string, error: unknown) => void
 
-/** Beyond this number, an isolate forgets its oldest allowance, which wastes what was left of it. */
+/**
+ * Beyond this number, an isolate forgets its oldest allowance, which wastes what was left of it.
+ */
 const ALLOWANCES_MAX = 16_384
 
 /**

@@ -51,8 +51,8 @@ export function readScales(
 // ---- amounts that the scales multiply -----------------------------------------------------------
 
 /**
- * Daily write budget for all clients of a network together. The Free plan's remaining rows are left for the
- * edge's internal writes.
+ * Daily write budget for all clients of a network together. The Free plan's remaining rows are left
+ * for the edge's internal writes.
  */
 export const NETWORK_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 /**
@@ -130,7 +130,7 @@ export const ADVANCE_MAX = { rows: 64, bytes: MB } as const
  */
 export const REFUSAL_CACHE_MS = 30_000
 /**
- * The health check reports `quota` once the default network cannot afford a write of this size, roughly
- * the cost of a new mailbox.
+ * The health check reports `quota` once the default network cannot afford a write of this size,
+ * roughly the cost of a new mailbox.
  */
 export const TYPICAL_WRITE = { rows: 32, bytes: MB / 4 } as const

@@ -1,5 +1,5 @@
-// The ledger of one network's storage budgets, which put a ceiling on what clients can make the edge write
-// (docs/decisions/0003-abuse.md).
+// The ledger of one network's storage budgets, which put a ceiling on what clients can make the
+// edge write (docs/decisions/0003-abuse.md).
 //
 // Every write is paid for in advance by a *payer*, which is an address or a user who has logged in.
 // The ledger counts the rows and bytes of each payer and of the whole network, and never grants
