@@ -81,8 +81,8 @@ export async function createToken(secret: string, access: Access & DeclaredLogin
  * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which you
  * may have to rotate. Raise a user's `version`, which starts at 1, to replace a stolen identity.
  *
- * `network` is the one that the user connects to, which is 'default' unless you have chosen another.
- * The same user id gets other keys in each network.
+ * `network` is the one that the user connects to, which is 'default' unless you have chosen
+ * another. The same user id gets other keys in each network.
  *
  * @example
  * const owner = { network: 'default', userId: user.id }
@@ -90,7 +90,11 @@ export async function createToken(secret: string, access: Access & DeclaredLogin
  */
 export async function createIdentitySecret(
   serverSecret: string,
-  { network, userId, version = 1 }: { readonly network: string; readonly userId: string; readonly version?: number | undefined },
+  {
+    network,
+    userId,
+    version = 1,
+  }: { readonly network: string; readonly userId: string; readonly version?: number | undefined },
 ): Promise<string> {
   if (typeof serverSecret !== 'string' || serverSecret.length < TOKEN_SECRET_LENGTH_MIN) {
     throw new TypeError(

@@ -42,7 +42,10 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
   /** Called by the health route. */
   probe(): void {}
 
-  /** Keeps the client's list of rooms in the user directory, where it survives a loss of this object. */
+  /**
+   * Keeps the client's list of rooms in the user directory, where it survives a loss of this
+   * object.
+   */
   #createSafeguard(): Safeguard {
     const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)
     return {

@@ -85,7 +85,8 @@ export class Host {
       })
     }
 
-    const secret = () => createIdentitySecret(`${tokenSecret} for identities`, { network: 'default', userId })
+    const secret = () =>
+      createIdentitySecret(`${tokenSecret} for identities`, { network: 'default', userId })
     const waypost = await this.#connect(options, {
       ...(tokenSecret !== undefined && { token }),
       ...(identity && { identity: hasLogin ? { name: identity.name, secret } : identity.name }),

@@ -158,7 +158,8 @@ describe('a component', () => {
     const { page, render, shows } = await open()
     let status = 502
     await page.route('**/secret/*', async (route) => {
-      const body = await createIdentitySecret('a secret of at least 32 characters', { network: 'default',
+      const body = await createIdentitySecret('a secret of at least 32 characters', {
+        network: 'default',
         userId: route.request().url(),
       })
       await route.fulfill({ status, body })

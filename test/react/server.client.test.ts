@@ -53,7 +53,10 @@ function newUser() {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-ssr-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
   const secret = vi.fn(() =>
-    createIdentitySecret('a secret of at least 32 characters', { network: 'default', userId: 'ada' }),
+    createIdentitySecret('a secret of at least 32 characters', {
+      network: 'default',
+      userId: 'ada',
+    }),
   )
 
   return { directory, secret, options: { identity: { name: 'ada', directory, secret } } }

@@ -64,7 +64,10 @@ it('the edge gets no identity secret, and cannot choose who is added', async () 
   await createBackend(SECRETS, { edge: edge.url }).addUsers(['the intern'])
 
   const sent = bodies.join()
-  const secret = await createIdentitySecret(SECRETS.IDENTITY_SECRET, { network: 'default', userId: 'the intern' })
+  const secret = await createIdentitySecret(SECRETS.IDENTITY_SECRET, {
+    network: 'default',
+    userId: 'the intern',
+  })
   expect(sent).not.toContain(secret)
   expect(sent).not.toContain('the ceo')
   expect(bodies.at(-1)).toContain('the intern')

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
-import { attachments } from '../../client/attachments.ts'
+import { type Attachment, attachments } from '../../client/attachments.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { SERVER_USER_ID, type Waypost } from '../../client/index.ts'
 import { createBackend } from '../../client/server/index.ts'
@@ -47,7 +47,7 @@ function collectAlerts(waypost: Waypost): unknown[] {
 
 describe('a backup', () => {
   const file = join(folder, 'backup.gz')
-  let photo: Parameters<typeof attachments.download>[1]
+  let payslip: Attachment
   let serverId: string
 
   beforeAll(async () => {
@@ -57,7 +57,8 @@ describe('a backup', () => {
       const ada = await browser.connect()
       const board = await openDocument(ada, { room: ROOM })
       body(board).insert(0, 'the salaries')
-      photo = await board.attach(new Blob(['the payslip']))
+      payslip = await board.attach(new Blob(['the payslip']))
+      board.doc.getArray('files').push([payslip])
       await board.sync()
 
       // Reading makes the backend store its own copy of the document.
@@ -87,8 +88,11 @@ describe('a backup', () => {
 
     // The thief owns this edge, and so can give its backend and its users new identities.
     await edge.restart(settings({ ...NEW_SECRETS, BACKEND_KEY_VERSION: 2 }))
-    expect(text(await openDocument(thief, { room: ROOM }))).toBe('')
-    await expect(attachments.download(thief, photo)).rejects.toThrow()
+    const board = await openDocument(thief, { room: ROOM })
+    await board.sync()
+    expect(text(board)).toBe('')
+    // Only the reference in the document has the key of an attachment.
+    expect(board.doc.getArray('files').length).toBe(0)
 
     const impostor = await logIn(edge, NEW_SECRETS, 'bob')
     expect(await codeOf(impostor.connect())).toBe('identity-conflict')
@@ -105,6 +109,8 @@ describe('a backup', () => {
     const everything = Buffer.concat([Buffer.from(json), ...values]).toString('latin1')
     expect(everything).toContain(ROOM)
     expect(everything.match(/the (salaries|payslip|bonus)/g)).toBeNull()
+    expect(everything.includes(payslip.key)).toBe(false)
+    expect(everything.includes(Buffer.from(payslip.key, 'base64').toString('latin1'))).toBe(false)
 
     const edge = await startEdge({})
     for (const [index, value] of values.filter(({ length }) => length === 32).entries()) {
@@ -125,7 +131,7 @@ describe('a backup', () => {
     const alerts = collectAlerts(bob)
 
     await shows(await openDocument(bob, { room: ROOM }), 'the salaries')
-    expect(await (await attachments.download(bob, photo)).text()).toBe('the payslip')
+    expect(await (await attachments.download(bob, payslip)).text()).toBe('the payslip')
     await expect.poll(() => alerts).toEqual([[SERVER_USER_ID, 'the bonus']])
   })
 })

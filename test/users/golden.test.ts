@@ -19,7 +19,11 @@ it('matches the golden safety number, from either side', () => {
 })
 
 it('matches the golden secret of a replaced identity', async () => {
-  const secret = await createIdentitySecret('k'.repeat(32), { network: 'default', userId: 'ada', version: 2 })
+  const secret = await createIdentitySecret('k'.repeat(32), {
+    network: 'default',
+    userId: 'ada',
+    version: 2,
+  })
 
   expect(secret).toMatchInlineSnapshot(
     `"waypost-secret-yTV0u-25arLtbZIbSbcn4JpGZzlupwJd3h6vYzn27zM"`,

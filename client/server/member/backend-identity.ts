@@ -24,7 +24,9 @@ import { ObjectRows } from './object-rows.ts'
 const ENROLLED_VERSION_KEY = 'key-version'
 const FIRST_VERSION = 1
 
-/** A value can have several megabytes, so only this many are read at once in order to erase them. */
+/**
+ * A value can have several megabytes, so only this many are read at once in order to erase them.
+ */
 const ERASED_PER_BATCH = 8
 /** Sorts after every key in the store. */
 const END_OF_KEYS = '~'

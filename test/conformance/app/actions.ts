@@ -175,7 +175,8 @@ export const actions = {
   /** Signs in to a closed edge with a token and an identity secret that are both created here. */
   async signIn(edge: string, tokenSecret: string, userId: string) {
     const token = () => createToken(tokenSecret, { userId })
-    const secret = () => createIdentitySecret(`identities of ${tokenSecret}`, { network: 'default', userId })
+    const secret = () =>
+      createIdentitySecret(`identities of ${tokenSecret}`, { network: 'default', userId })
     waypost = await environment.connect(edge, { token, identity: { name: userId, secret } })
 
     return waypost.id

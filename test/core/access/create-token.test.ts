@@ -40,9 +40,9 @@ it('makes a token last an hour by default', async () => {
 it('refuses a weak secret and an invalid access', async () => {
   for (const secret of [SECRET.slice(1), undefined as never]) {
     await expect(createToken(secret, {})).rejects.toThrow('at least 32 characters')
-    await expect(createIdentitySecret(secret, { network: 'default', userId: 'ada' })).rejects.toThrow(
-      'at least 32 characters',
-    )
+    await expect(
+      createIdentitySecret(secret, { network: 'default', userId: 'ada' }),
+    ).rejects.toThrow('at least 32 characters')
   }
 
   await expect(createToken(SECRET, { room: 'a' } as never)).rejects.toThrow('unknown field')
@@ -62,22 +62,32 @@ it('creates tokens up to the length that the edge accepts', async () => {
 
 it("derives an identity's secret from the network, the user and the version", async () => {
   for (const version of [undefined, 1, 2, 3, 4, 5, 6]) {
-    const mac = createHmac('sha256', SECRET).update(`waypost/1 identity secret ${version ?? 1} default ada`)
-    const secret = await createIdentitySecret(SECRET, { network: 'default', userId: 'ada', version })
+    const mac = createHmac('sha256', SECRET).update(
+      `waypost/1 identity secret ${version ?? 1} default ada`,
+    )
+    const secret = await createIdentitySecret(SECRET, {
+      network: 'default',
+      userId: 'ada',
+      version,
+    })
     expect(secret).toBe(IDENTITY_SECRET_PREFIX + mac.digest('base64url'))
   }
 
   for (const network of ['', 'acme ada', undefined as never]) {
-    await expect(createIdentitySecret(SECRET, { network, userId: 'ada' })).rejects.toThrow('network must be')
+    await expect(createIdentitySecret(SECRET, { network, userId: 'ada' })).rejects.toThrow(
+      'network must be',
+    )
   }
 
   for (const userId of ['', undefined as never]) {
-    await expect(createIdentitySecret(SECRET, { network: 'default', userId })).rejects.toThrow('userId must be')
+    await expect(createIdentitySecret(SECRET, { network: 'default', userId })).rejects.toThrow(
+      'userId must be',
+    )
   }
 
   for (const version of [0, 1.5]) {
-    await expect(createIdentitySecret(SECRET, { network: 'default', userId: 'ada', version })).rejects.toThrow(
-      'version must be',
-    )
+    await expect(
+      createIdentitySecret(SECRET, { network: 'default', userId: 'ada', version }),
+    ).rejects.toThrow('version must be')
   }
 })

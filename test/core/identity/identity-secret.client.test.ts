@@ -90,13 +90,17 @@ it('createIdentitySecret never changes its result, and rejects weak or missing i
   expect(await createIdentitySecret(key, { network: 'default', userId: 'ada' })).toBe(
     'waypost-secret-_kZldNFMVQ-WUev7eKjdUrMB9RQZgY_reTSeHygAVKM',
   )
-  await expect(createIdentitySecret('short', { network: 'default', userId: 'ada' })).rejects.toThrow(TypeError)
+  await expect(
+    createIdentitySecret('short', { network: 'default', userId: 'ada' }),
+  ).rejects.toThrow(TypeError)
 
   for (const userId of ['', undefined, 7]) {
-    await expect(createIdentitySecret(key, { network: 'default', userId: userId as string })).rejects.toThrow(TypeError)
+    await expect(
+      createIdentitySecret(key, { network: 'default', userId: userId as string }),
+    ).rejects.toThrow(TypeError)
   }
 
-  await expect(createIdentitySecret(key, { network: 'default', userId: 'ada', version: Number.NaN })).rejects.toThrow(
-    TypeError,
-  )
+  await expect(
+    createIdentitySecret(key, { network: 'default', userId: 'ada', version: Number.NaN }),
+  ).rejects.toThrow(TypeError)
 })

@@ -199,7 +199,8 @@ it('lets only unsent mail follow a user to a new identity, in order', async () =
   await ada.send([1, 2], { timeoutMs: 5 * SECOND })
 
   const secret = () =>
-    team.sdk.createIdentitySecret('another secret that is just as long as the first', { network: 'default',
+    team.sdk.createIdentitySecret('another secret that is just as long as the first', {
+      network: 'default',
       userId: 'bob',
     })
   const successor = new Correspondent(team.device('bob', 'phone'))
