@@ -221,6 +221,20 @@ it("does not show the last user's copy once the handler names nobody, or somebod
   await shows(page, { refusal: 'not-allowed', text: undefined })
 })
 
+it('keeps a separate copy for each network to which the handler admits the user', async () => {
+  const { login, visit, page } = await firstVisit()
+
+  login.moveTo('globex')
+  await load(page, visit)
+  await shows(page, { text: '', state: 'connected' })
+  await type(page, 'two')
+  await page.evaluate('notes.sync()')
+
+  login.isOffline = true
+  await loadWithoutCore(page, visit)
+  await shows(page, { text: 'two', state: 'connecting' })
+})
+
 it('shows nothing while a slow handler is about to refuse', async () => {
   const { visit, page } = await firstVisit()
   await page.route('**/login', async (route) => {

@@ -24,13 +24,18 @@ export class Browser {
   session: LoginAccess | undefined
   isOffline = false
   readonly requests: LoginRequest[] = []
-  readonly backend: Backend
+  backend: Backend
   readonly directory = deviceDirectory(++browsers)
   readonly #edge: string
 
   constructor(edge: string, secrets: object = SECRETS) {
     this.#edge = edge
     this.backend = createBackend(secrets, { edge })
+  }
+
+  /** Makes the handler admit this browser's user to another network. */
+  moveTo(network: string): void {
+    this.backend = createBackend(SECRETS, { edge: this.#edge, network })
   }
 
   async logIn(userId: string, access: Partial<LoginAccess> = {}): Promise<this> {
