@@ -395,7 +395,7 @@ describe('access table, with an authorize hook', () => {
     ))
 
   it("the token's restrictions still apply to fields that the hook leaves undefined", async () => {
-    const fields = ['networks', 'rooms', 'readOnly', 'rights', 'expiresAt']
+    const fields = ['network', 'rooms', 'readOnly', 'rights', 'expiresAt']
     const probe = edgeWith({ TOKEN_SECRET }, () =>
       Object.fromEntries(fields.map((name) => [name, undefined])),
     )
