@@ -123,23 +123,20 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     },
   }),
   doctor: command({
-    summary: 'Diagnose why peers do not connect',
+    summary: 'Check that an edge works, and diagnose why peers do not connect',
     args: '[url]',
     details:
-      'The default URL is http://localhost:8787. To send messages through a closed edge, it needs either a token\n' +
-      "in WAYPOST_TOKEN, or the edge's TOKEN_SECRET. For a local edge, it reads TOKEN_SECRET from .dev.vars.",
+      "The default URL is http://localhost:8787. A closed edge needs its TOKEN_SECRET and ADMIN_TOKEN in the environment.\n" +
+      "With only a user's token in WAYPOST_TOKEN, some steps are skipped. For a local edge, secrets also come from .dev.vars.",
     options: {
       network: { help: 'The network to test. Default: default', value: '<name>' },
       room: {
         help: 'The room to test, if the token allows only some. Default: a new one',
         value: '<name>',
       },
-      deployed: {
-        help: 'Also check latency, caching and the metrics of the last day against their goals',
-      },
     },
     async run([url], values) {
-      const { doctor } = await import('./doctor.ts')
+      const { doctor } = await importFeature('./doctor/index')
       return doctor(url, values)
     },
   }),

@@ -43,7 +43,6 @@ export interface Finding {
 export interface Check {
   readonly goal: string
   readonly advice: string
-  readonly needsCloudflare?: boolean
   /** Returns undefined if there are no samples. */
   evaluate(metrics: Metrics): Finding | undefined
 }
@@ -61,7 +60,6 @@ export const CHECKS: Readonly<Record<string, Check>> = {
     goal: `p95 below ${GOALS.edgeRttMs} ms in each region`,
     advice:
       'This is the latency between users and Cloudflare. If it has increased, check cloudflarestatus.com for that region.',
-    needsCloudflare: true,
     evaluate: checkEdgeLatency,
   },
   availability: {

@@ -1,5 +1,5 @@
-// Compares the metrics with their goals and alert thresholds, and gives advice. The dashboard, the
-// doctor and alerts all show these texts. goal-checks.ts defines the goals.
+// Compares the metrics with their goals and alert thresholds, and gives advice. The dashboard and
+// alerts show these texts. goal-checks.ts defines the goals.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { ALERT_EVENTS_MIN, CHECKS, type Finding } from './goal-checks.ts'
@@ -17,8 +17,6 @@ export interface Goal {
   readonly advice: string
   /** True if the value has crossed its alert threshold and is based on enough samples. */
   readonly isAlarming: boolean
-  /** True if only Cloudflare can take the measurement, so a local edge never has samples. */
-  readonly needsCloudflare: boolean
 }
 
 /** Compares the metrics with every goal. */
@@ -33,7 +31,6 @@ export function evaluateGoals(metrics: Metrics): Goal[] {
       state: goalState(finding),
       advice: check.advice,
       isAlarming: finding?.isAlarming ?? false,
-      needsCloudflare: check.needsCloudflare ?? false,
     }
   })
 }

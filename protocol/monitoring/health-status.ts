@@ -16,6 +16,8 @@ interface Deliveries {
 
 /** The measurements from which a network's status is derived. */
 export interface Evidence extends Deliveries {
+  /** False if the operator has turned off the reports of rooms. */
+  readonly expectsReports: boolean
   readonly hasReports: boolean
   readonly medianRttMs: number | null
   readonly p95RttMs: number | null
@@ -28,9 +30,14 @@ export interface Verdict {
 }
 
 export function evaluateHealth(evidence: Evidence): Verdict {
-  const { hasReports, medianRttMs, p95RttMs } = evidence
+  const { expectsReports, hasReports, medianRttMs, p95RttMs } = evidence
+  if (!expectsReports) {
+    return { status: 'unknown', reasons: ['Rooms do not report, because REPORT_EVERY_MS is 0.'] }
+  }
+
+  // This runs in a Durable Object that has just read its storage, so the edge itself works.
   if (!hasReports) {
-    return { status: 'unknown', reasons: ['No room has reported recently.'] }
+    return { status: 'healthy', reasons: ['The edge is up, and no room has reported recently.'] }
   }
 
   const success = successRate(evidence) ?? 1

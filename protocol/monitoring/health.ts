@@ -151,7 +151,7 @@ export function computeHealth(
   return {
     atMs: nowMs,
     partial: unlisted > 0,
-    ...evaluateHealth({ hasReports, ...deliveries, ...links }),
+    ...evaluateHealth({ expectsReports: everyMs > 0, hasReports, ...deliveries, ...links }),
     version: VERSION,
     peers,
     peerStatus,

@@ -8,6 +8,7 @@ import { addRoundTrip, readPercentile } from '../../protocol/monitoring/metrics.
 import { summaryOf } from './summaries.ts'
 
 const GOOD: Evidence = {
+  expectsReports: true,
   hasReports: true,
   delivered: 1_000,
   failed: 0,
@@ -28,7 +29,8 @@ describe('health of a network', () => {
     ['healthy', { delivered: 0, failed: 19 }], // These are too few messages to evaluate.
     ['unhealthy', { delivered: 0, failed: 20 }],
     ['healthy', { medianRttMs: null, p95RttMs: null }],
-    ['unknown', { hasReports: false, delivered: 0, failed: 1_000 }],
+    ['healthy', { hasReports: false, delivered: 0, medianRttMs: null, p95RttMs: null }],
+    ['unknown', { expectsReports: false, hasReports: false }],
   ] as const)('network health: is %s with %o', (status, evidence) => {
     const health = evaluateHealth({ ...GOOD, ...evidence })
     expect(health.status).toBe(status)

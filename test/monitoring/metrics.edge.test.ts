@@ -29,7 +29,7 @@ describe('GET /metrics', () => {
     expect(metrics.value('waypost_network_messages', { network: 'busy', priority: 'high' })).toBe(1)
     expect(metrics.value('waypost_network_messages', { network: 'silence' })).toBe(0)
     expect(metrics.value('waypost_network_peers', { network: 'silence' })).toBe(0)
-    expect(metrics.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(
+    expect(metrics.value('waypost_network_health', { network: 'silence', status: 'healthy' })).toBe(
       1,
     )
     const many = Array.from({ length: 9 }, (_, i) => `network=n${i}`).join('&')

@@ -67,7 +67,6 @@ const DeploymentMetrics = s.object(
         state: s.oneOf(GOAL_STATES),
         advice: s.text(),
         isAlarming: s.flag,
-        needsCloudflare: s.described('Whether only Cloudflare can take this measurement', s.flag),
       }),
     ),
     regions: s.list(s.object({ region: s.text(), ...rates })),

@@ -1,5 +1,5 @@
 // The doctor finds out why peers cannot connect. This is its list of checks, which both
-// `npx waypost doctor` (cli/doctor.ts) and the dashboard (dashboard/doctor) run and then render.
+// `npx waypost doctor` (cli/doctor/index.ts) and the dashboard (dashboard/doctor) run and then render.
 // It is in the core so that it works without any feature. Applications never load it.
 
 import { openParts } from '../client-parts.ts'
@@ -36,7 +36,7 @@ export async function* runChecks(platform: Platform): AsyncGenerator<Finding> {
 
     for (const check of [...CHECKS, ...platform.checks]) {
       const findings = await check(examination)
-      yield* [findings].flat()
+      yield* 'state' in findings ? [findings] : findings
     }
   } finally {
     edges.close()

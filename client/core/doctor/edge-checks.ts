@@ -8,8 +8,8 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
 import type { BootstrapResponse } from '../../../protocol/core/edge/bootstrap.ts'
-import type { Examination, Findings, Platform } from './examination.ts'
-import { type Finding, type Outcomes, outcomes } from './finding.ts'
+import type { Examination, Findings } from './examination.ts'
+import { type Finding, outcomes } from './finding.ts'
 import { notAnEdge, outOfQuota, request } from './request.ts'
 
 /**
@@ -59,17 +59,9 @@ export async function checkEdge(examination: Examination): Promise<Finding> {
   return ok(`Responded in ${milliseconds(roundTripMs)} ms. Version ${bootstrap.version.software}.`)
 }
 
-export function checkHealth({ platform }: Examination): Promise<Finding> {
-  return examineHealth(platform, 'health', outcomes('health', 'Health'))
-}
-
-/** `path` is that of the health route, which may belong to another edge. */
-export async function examineHealth(
-  platform: Platform,
-  path: string,
-  { ok, warn, bad }: Outcomes,
-): Promise<Finding> {
-  const reply = await request<Health>(platform, path)
+export async function checkHealth({ platform }: Examination): Promise<Finding> {
+  const { ok, warn, bad } = outcomes('health', 'Health')
+  const reply = await request<Health>(platform, 'health')
   if ('failure' in reply) {
     return bad(reply.failure.what, reply.failure.advice)
   }

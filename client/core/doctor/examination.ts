@@ -8,8 +8,10 @@ import type { Edge } from '../edge/edge.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Finding } from './finding.ts'
 
-/** A check that does not apply returns an empty list. */
-export type Check = (examination: Examination) => Findings | Promise<Findings>
+/** A check that does not apply returns an empty list. A long one yields its findings one by one. */
+export type Check = (
+  examination: Examination,
+) => Findings | Promise<Findings> | AsyncIterable<Finding>
 
 export type Findings = Finding | readonly Finding[]
 

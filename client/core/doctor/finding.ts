@@ -11,16 +11,14 @@ export interface Finding {
   /** What the check has found, as a sentence for the user. */
   readonly what: string
   readonly advice?: string | undefined
-  /** What a deployment should achieve, if the check measures its performance. */
-  readonly goal?: string | undefined
 }
 
 /** For each state that a check can end in, a function that creates its finding. */
 export type Outcomes = Readonly<Record<CheckState, (what: string, advice?: string) => Finding>>
 
-export function outcomes(id: string, title: string, goal?: string): Outcomes {
+export function outcomes(id: string, title: string): Outcomes {
   function withState(state: CheckState) {
-    return (what: string, advice?: string): Finding => ({ id, title, state, what, advice, goal })
+    return (what: string, advice?: string): Finding => ({ id, title, state, what, advice })
   }
 
   return {
@@ -67,6 +65,10 @@ export function describeVerdict(subject: string, findings: readonly Finding[]): 
     return `${subject} connects, with some warnings.`
   }
 
+  if (findings.some(({ state }) => state === 'skipped')) {
+    return `${subject} connects, and everything that could be checked works.`
+  }
+
   return `${subject} connects, and everything works.`
 }
 
@@ -93,16 +95,10 @@ export function shortAddress(address: string): string {
 /** Matches IPv4 and IPv6 addresses. */
 const ADDRESSES = /\b\d{1,3}(?:\.\d{1,3}){3}\b|\b[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}/gi
 
-/** Returns the finding as one line, followed by indented lines for its goal and its advice. */
-export function findingText({ title, state, what, goal, advice }: Finding): string {
-  const lines = [`[${state}] ${title}: ${what.replace(ADDRESSES, shortAddress)}`]
-  if (goal !== undefined) {
-    lines.push(`      Goal: ${goal}.`)
-  }
+export const shortenAddresses = (text: string) => text.replace(ADDRESSES, shortAddress)
 
-  if (advice !== undefined) {
-    lines.push(`      ${advice.replace(ADDRESSES, shortAddress)}`)
-  }
-
-  return lines.join('\n')
+/** Returns the finding as one line, followed by an indented line for its advice. */
+export function findingText({ title, state, what, advice }: Finding): string {
+  const line = `[${state}] ${title}: ${shortenAddresses(what)}`
+  return advice === undefined ? line : `${line}\n      ${shortenAddresses(advice)}`
 }

@@ -2,13 +2,13 @@
 // client's, they are never retried, because a failure is exactly what the doctor wants to see.
 
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
-import { findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import { findCloudflareErrorCode, findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import type { Platform } from './examination.ts'
 
 export const REQUEST_TIMEOUT_MS = 10_000
 
 export const QUOTA_ADVICE =
-  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in the Operations guide.'
+  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in the Operations guide. Spending limits are in Cloudflare\'s dashboard, under Billing.'
 
 export interface Failure {
   /** The edge's error code, or the doctor's own `no-answer` or `not-an-edge`. */
@@ -55,7 +55,7 @@ function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
   // A body that is not JSON comes from some other server.
   const body: (Body & ErrorBody) | undefined = unlessThrown(() => JSON.parse(text))
   if (typeof body !== 'object' || body === null) {
-    return { failure: notAnEdge(url) }
+    return { failure: cloudflareFailure(status, text) ?? notAnEdge(url) }
   }
 
   // The only failure that an edge reports without an `error` is the 503 of its health route.
@@ -76,6 +76,20 @@ function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
   const what = `The edge refused the request: ${String(message).replace(/\.$/, '')}.`
   const advice = 'The problem is not on this device. If it persists, tell the operator of the edge.'
   return { failure: { code, what, advice } }
+}
+
+/** Recognises Cloudflare's error pages, such as the one for a Worker that has crashed. */
+function cloudflareFailure(status: number, text: string): Failure | undefined {
+  const code = findCloudflareErrorCode(status, text)
+  if (code === undefined) {
+    return undefined
+  }
+
+  return {
+    code: 'not-an-edge',
+    what: `Cloudflare answered in place of the edge, with its error ${code}.`,
+    advice: 'See developers.cloudflare.com/workers/observability/errors, and the log of the edge.',
+  }
 }
 
 export function outOfQuota(problem: unknown): Failure {

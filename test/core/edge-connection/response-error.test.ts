@@ -32,6 +32,14 @@ it("recognizes Cloudflare's answer for an exhausted quota", () => {
   expect(responseError(EDGE, 429, 'error code: 1027').code).toBe('quota')
 })
 
+it("recognizes Cloudflare's answer at a spending limit, but not its other errors", () => {
+  expect(responseError(EDGE, 403, 'error code: 1103')).toMatchObject({
+    code: 'quota',
+    message: expect.stringContaining('spending limit'),
+  })
+  expect(responseError(EDGE, 500, 'error code: 1101').code).toBe('edge-unreachable')
+})
+
 it("uses a route's own code and hint", () => {
   const ownErrors = { full: { code: 'mailbox-full', hint: 'Wait.' } } as const
   const error = responseError(EDGE, 409, refusal('full'), ownErrors)

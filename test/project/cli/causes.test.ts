@@ -2,10 +2,10 @@
 
 import { expect, it } from 'vitest'
 import { CommandError } from '../../../cli/command-error.ts'
-import { explainLostMessage } from '../../../cli/doctor.ts'
+import { explainFailure } from '../../../cli/doctor/journey.ts'
 import { explainStartError } from '../../../cli/node/index.ts'
 import { testTurn } from '../../../cli/turn.ts'
-import type { Examination, Platform, UdpProbes } from '../../../client/core/doctor/examination.ts'
+import type { Examination, UdpProbes } from '../../../client/core/doctor/examination.ts'
 import { checkUdpAndNat, turnFinding } from '../../../client/core/doctor/udp-checks.ts'
 import { errorForCloseCode } from '../../../client/core/edge/socket-error.ts'
 import { startPeer } from '../../../client/node/peer/index.ts'
@@ -24,7 +24,7 @@ function checkUdpWith(observeNat: UdpProbes['observeNat']) {
 }
 
 function adviceFor(error: WaypostError | undefined) {
-  return explainLostMessage(error as WaypostError, { token: '' } as Platform).advice
+  return explainFailure(error as WaypostError, false).advice
 }
 
 it('the doctor does not say that UDP works if no STUN server has responded', async () => {

@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { type DoctorOptions, doctor } from '../../../cli/doctor.ts'
+import { type DoctorOptions, doctor } from '../../../cli/doctor/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
 import { needs } from '../../support/requirements.ts'
@@ -35,14 +35,14 @@ async function examine(url: string, options?: DoctorOptions): Promise<string> {
     output += text
     return true
   })
-  await doctor(url, options).finally(() => write.mockRestore())
+  await doctor(url, { silenceMs: 0, ...options }).finally(() => write.mockRestore())
 
   return output
 }
 
 it('the doctor sends a message through the edge and reports the NAT type', async () => {
   const output = await examine(edge.url)
-  expect(output).toMatch(/Message: Arrived in \d+ ms/)
+  expect(output).toMatch(/\[ok\] Send a message: .* \([\d,]+ ms\)/)
   expect(output).toMatch(/TURN: This edge has no TURN server/)
   expect(output).toMatch(/NAT: The NAT is symmetric/)
   expect(output).toContain('This machine connects')
@@ -51,13 +51,12 @@ it('the doctor sends a message through the edge and reports the NAT type', async
 it('the doctor tests the credentials of a TURN server', needs('coturn'), async () => {
   const server = await TurnServer.start()
   try {
-    for (const [secret, state] of [
-      [TURN_SECRET, 'Works'],
-      ['another-secret', 'The server refuses'],
-    ] as const) {
-      await edge.restart({ TURN_URLS: server.url, TURN_SECRET: secret, ICE_SERVERS: '[]' })
-      expect(await examine(edge.url)).toMatch(new RegExp(`TURN: ${state}`))
-    }
+    const vars = { TURN_URLS: server.url, ICE_SERVERS: '[]' }
+    await edge.restart({ ...vars, TURN_SECRET })
+    expect(await examine(edge.url)).toContain('TURN: Works')
+
+    await edge.restart({ ...vars, TURN_SECRET: 'another-secret' })
+    await expect(examine(edge.url)).rejects.toThrow('"TURN" failed. The server refuses')
   } finally {
     await server.stop()
   }
@@ -65,21 +64,31 @@ it('the doctor tests the credentials of a TURN server', needs('coturn'), async (
 
 it('the doctor works on a closed edge, and never blames the network for a refusal', async () => {
   const TOKEN_SECRET = 'a-secret-of-at-least-thirty-two-characters'
-  await edge.restart({ TOKEN_SECRET, ICE_SERVERS: '[]' })
+  const ADMIN_TOKEN = 'an-admin-token-of-thirty-two-characters'
+  await using edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ADMIN_TOKEN, ICE_SERVERS: '[]' } })
   onTestFinished(() => void vi.unstubAllEnvs())
   const withoutToken = await examine(edge.url)
   expect(withoutToken).toContain('The remaining checks need a token')
   expect(withoutToken).toContain('WAYPOST_TOKEN')
 
   vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)
-  expect(await examine(edge.url)).toContain('This machine connects')
+  vi.stubEnv('ADMIN_TOKEN', ADMIN_TOKEN)
+  const withSecrets = await examine(edge.url)
+  expect(withSecrets).toContain('This machine connects')
+  expect(withSecrets).not.toMatch(/\[skipped\]|thirty-two|eyJ|#waypost=/)
 
+  vi.stubEnv('ADMIN_TOKEN', '')
   vi.stubEnv('WAYPOST_TOKEN', await createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['team-*'] }))
   await expect(examine(edge.url)).rejects.toMatchObject({
     message: expect.stringContaining('refuses the token'),
     hint: expect.stringContaining('--room'),
   })
-  expect(await examine(edge.url, { room: 'team-doctor' })).toContain('This machine connects')
+
+  const withToken = await examine(edge.url, { room: 'team-doctor' })
+  expect(withToken).toContain('[ok] Send a message')
+  expect(withToken).toContain('[ok] Read the DHT record')
+  expect(withToken).toContain('[skipped] Send mail: It would register a new identity')
+  expect(withToken).toContain('[skipped] Read the health API')
 })
 
 it('the doctor explains how to start an edge if none is running locally', async () => {
@@ -95,4 +104,12 @@ it('the doctor says so if something other than an edge answers', async () => {
   await once(site.listen(port, '127.0.0.1'), 'listening')
 
   await expect(doctor(`http://127.0.0.1:${port}`)).rejects.toThrow('not from a Waypost edge')
+})
+
+it("the doctor names Cloudflare's error if the Worker crashes", async () => {
+  await using site = createServer((_, response) => response.writeHead(500).end('error code: 1101'))
+  const port = await freePort()
+  await once(site.listen(port, '127.0.0.1'), 'listening')
+
+  await expect(doctor(`http://127.0.0.1:${port}`, { isNew: true })).rejects.toThrow('error 1101')
 })

@@ -66,10 +66,7 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['blacklist?', new RegExp(`"entries":\\[\\{"id":"${PEER}"`)],
   ['DELETE', /^$/],
   ['audit', /"action":"DELETE .network.blacklist.*"action":"POST .network.blacklist"/],
-  [
-    'doctor',
-    /\[ok\] Health[\s\S]*Message: Arrived.*\n +Goal: [\s\S]*Cold start: Needs a real deploy[\s\S]*Cache hits: Needs a real deploy[\s\S]*\[ok\] Last day, errors[\s\S]*\[ok\] Alerts/,
-  ],
+  ['doctor', /\[ok\] Receive the mail[\s\S]*This machine connects/],
   ['alerts/test', /^$/],
   ['network/metrics', /"stepMs":86400000/],
   ['backup "', /^Saved \d+ rows of \d+ objects?/],

@@ -1,11 +1,12 @@
-// Deploys a clean checkout with `npx wrangler deploy` to a stand-in for Cloudflare's API, and runs
-// the uploaded modules with exactly the uploaded settings. The checkout links to our node_modules
-// instead of installing its own.
+// Runs `npm run deploy:try` in a clean checkout. The real wrangler deploys to a stand-in for
+// Cloudflare's API, and the uploaded modules then run with exactly the uploaded settings. The
+// checkout links to our node_modules instead of installing its own.
 
 import { exec } from 'node:child_process'
 import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { convertV4MiniflareOptions, Miniflare } from 'miniflare'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -14,17 +15,24 @@ import { openTopic } from '../../../client/topics/index.ts'
 import { root } from '../../../scripts/paths.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { openClient } from '../../support/clients.ts'
+import { freePort } from '../../support/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { trackedFiles } from '../repository/repository-files.ts'
-import { CloudflareApi, type Upload } from './cloudflare-api.ts'
+import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'waypost-checkout-'))
 const checkout = join(folder, 'waypost')
 let upload: Upload
 let edge: Miniflare | undefined
 let url: string
+let edgeLog = ''
+/** What `npm run deploy:try` has printed. */
+let report = ''
 
-async function deployCheckout(): Promise<Upload> {
+const port = await freePort()
+
+/** Deploys, starts the upload once the script waits for its address, and lets the script finish. */
+async function deployCheckout(): Promise<void> {
   for (const path of trackedFiles()) {
     cpSync(join(root, path), join(checkout, path))
   }
@@ -40,22 +48,37 @@ async function deployCheckout(): Promise<Upload> {
     ...(await api.listen()),
     PATH: hostFolders?.join(delimiter),
     HOME: folder,
+    NODE_OPTIONS: `--import=${pathToFileURL(join(import.meta.dirname, 'workers-dev.mjs'))}`,
+    WORKERS_DEV_PORT: `${port}`,
     // Both tools would otherwise ask the registry for their latest version.
     npm_config_update_notifier: 'false',
     WRANGLER_HIDE_BANNER: 'true',
   }
 
-  await promisify(exec)('npx wrangler deploy', { cwd: checkout, env })
+  const script = promisify(exec)('npm run deploy:try', { cwd: checkout, env })
+  const waiting = new Promise<void>((resolve) => {
+    script.child.stdout?.on('data', (text) => {
+      report += text
+      if (report.includes('has no certificate yet')) {
+        resolve()
+      }
+    })
+  })
+
+  await Promise.race([waiting, script])
+  upload = api.uploads[0] as Upload
+  await start()
+  await script.finally(() => console.log(report))
 
   expect(api.secrets).toEqual({})
   expect(api.assets).toContain('/index.html')
-  return api.uploads[0] as Upload
 }
 
 /**
- * Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload.
+ * Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload,
+ * and `wrapper` is the source of a module that takes the place of its main module.
  */
-async function start(secrets: Record<string, string> = {}): Promise<void> {
+async function start(secrets: Record<string, string> = {}, wrapper?: string): Promise<void> {
   const options = { bindings: { ...secrets }, durableObjects: {} }
   for (const { type, name, text, json, class_name: className = '' } of upload.bindings) {
     if (type === 'durable_object_namespace') {
@@ -78,6 +101,11 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
     contents: await file.text(),
   }))
 
+  if (wrapper !== undefined) {
+    const path = join(folder, 'wrapper.js')
+    modules.unshift(Promise.resolve({ type: 'ESModule', path, contents: wrapper }))
+  }
+
   await edge?.dispose()
   edge = new Miniflare(
     convertV4MiniflareOptions({
@@ -88,6 +116,10 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
       compatibilityFlags: upload.compatibility_flags,
       resourcePersistencePath: join(folder, 'state'),
       cf: false,
+      port,
+      handleStructuredLogs: ({ message }: { message: string }) => {
+        edgeLog += `${message}\n`
+      },
     }),
   )
 
@@ -106,10 +138,7 @@ async function siteId(address: string): Promise<string> {
 /** The hashes are short, so it takes several of them to identify a secret. */
 const secretFingerprint = () => Promise.all(['192.0.2.1', '192.0.2.2', '192.0.2.3'].map(siteId))
 
-beforeAll(async () => {
-  upload = await deployCheckout()
-  await start()
-}, 180_000)
+beforeAll(deployCheckout, 240_000)
 
 afterAll(async () => {
   await edge?.dispose()
@@ -120,6 +149,29 @@ it('generates one secret for concurrent first requests, and keeps it after a res
   const first = await secretFingerprint()
   await start()
   expect(await secretFingerprint()).toEqual(first)
+})
+
+it('deploys to a temporary account despite a login, and passes every step of the journey', () => {
+  expect(upload.account).toBe(TEMPORARY_ACCOUNT)
+
+  const journey = report.slice(report.indexOf('[ok] Join a room'))
+  expect(journey.match(/^\[\w+\] [^:]+/gm)).toEqual([
+    '[ok] Join a room',
+    '[ok] Send mail',
+    '[ok] Save a document',
+    '[ok] Publish a DHT record',
+    '[ok] Stay silent',
+    '[ok] Send a message',
+    '[ok] Receive the mail',
+    '[ok] Reopen the document',
+    '[ok] Read the DHT record',
+    '[ok] Read the health API',
+    '[ok] Clean up',
+  ])
+
+  const [deploy, pasteable] = report.split('Checking https://app.ada.workers.dev/')
+  expect(deploy).toContain('https://claim.example.test')
+  expect(pasteable).not.toMatch(/claim\.example|#waypost=/)
 })
 
 it('is healthy, serves the dashboard, and keeps administration closed', async () => {
@@ -178,4 +230,42 @@ it('runs the backend for a server in Node, once it has a TOKEN_SECRET', async ()
 
   await backend.editDocument('board', (doc) => doc.getText().insert(0, 'from Node'))
   expect((await backend.readDocument('board')).getText().toString()).toBe('from Node')
+})
+
+it('fails the journey at the mail step if mailboxes lose what they store', async () => {
+  const classOf = (binding: string) =>
+    upload.bindings.find(({ name }) => name === binding)?.class_name
+
+  // The rooms only log their starts, which shows whether the journey lets them hibernate.
+  const wrapper = `
+    import * as uploaded from './${upload.main_module}'
+    export * from './${upload.main_module}'
+    export default uploaded.default
+
+    export class ${classOf('MAILBOXES')} extends uploaded.${classOf('MAILBOXES')} {
+      constructor(ctx, env) {
+        const { sql } = ctx.storage
+        const exec = sql.exec.bind(sql)
+        sql.exec = (query, ...values) =>
+          /^insert into .?envelopes/i.test(query) ? exec('SELECT 1') : exec(query, ...values)
+        super(ctx, env)
+      }
+    }
+
+    export class ${classOf('ROOMS')} extends uploaded.${classOf('ROOMS')} {
+      constructor(ctx, env) {
+        super(ctx, env)
+        console.log(ctx.id.name, 'has started')
+      }
+    }`
+  await start({}, wrapper)
+
+  const doctor = promisify(exec)(`npm run doctor -- ${url} --room sleepy`, { cwd: checkout })
+  const { code, stdout, stderr } = await doctor.catch((failure) => failure)
+  console.log(stdout, stderr)
+
+  expect(code).toBe(1)
+  expect(stderr.match(/The step ".*?" failed/g)).toEqual(['The step "Receive the mail" failed'])
+  expect(stdout).toContain('[ok] Clean up')
+  expect(edgeLog.match(/sleepy.* has started/g)).toHaveLength(2)
 })

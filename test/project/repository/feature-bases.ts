@@ -10,6 +10,8 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   compute: ['connections', 'dht'],
   dag: ['agreement'],
   dht: ['connections'],
+  /** `waypost doctor` stores a mail, a document and a DHT record. */
+  doctor: ['dht', 'documents', 'mail'],
   documents: ['attachments', 'connections', 'users'],
   mail: ['users'],
   media: ['connections'],

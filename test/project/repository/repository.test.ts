@@ -177,7 +177,7 @@ describe('the documents', () => {
 
   it('has npm scripts that run only existing files', () => {
     for (const [name, command] of Object.entries<string>(manifest.scripts)) {
-      const file = /^node (\S+)/.exec(command)?.[1]
+      const file = /^node (?:--\S+ )*(\S+)/.exec(command)?.[1]
       if (file !== undefined) {
         expect(exists(file), `${name}: ${file}`).toBe(true)
       }

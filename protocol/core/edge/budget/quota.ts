@@ -1,6 +1,7 @@
-// Recognises the failures whose cause is a quota: one of the edge's own budgets, or a limit of
-// Cloudflare's Free plan. These failures must be recognised by their message, because an error
-// loses its class and properties when it is thrown across a Durable Object call.
+// Recognises the failures whose cause is a quota: one of the edge's own budgets, a limit of
+// Cloudflare's Free plan, or a spending limit of a paid account. These failures must be recognised
+// by their message, because an error loses its class and properties when it is thrown across a
+// Durable Object call.
 
 const PREFIX = 'quota: '
 /**
@@ -8,6 +9,8 @@ const PREFIX = 'quota: '
  * (December 2026).
  */
 const FREE_PLAN = /Exceeded allowed (.*) in Durable Objects free tier/
+/** From developers.cloudflare.com/durable-objects/platform/spend-management/ (December 2026). */
+const SPENDING_LIMIT = "Exceeded the account's spending cap for Durable Objects"
 
 export function quotaError(problem: string): Error {
   return new Error(PREFIX + problem)
@@ -28,15 +31,27 @@ export function findQuotaProblem(error: unknown): string | undefined {
     return `Cloudflare's Free plan has reached its limit for ${resource}`
   }
 
+  if (error.message.includes(SPENDING_LIMIT)) {
+    return 'the Cloudflare account has reached its spending limit for Durable Objects'
+  }
+
   // Drizzle wraps storage errors, so check the cause too.
   return findQuotaProblem(error.cause)
 }
 
-/**
- * Recognises the page with error 1027, which Cloudflare sends without running the Worker. Returns
- * undefined for any other response.
- */
+/** Returns the code on an error page that Cloudflare has sent in place of the Worker's response. */
+export function findCloudflareErrorCode(status: number, body: string): string | undefined {
+  return status >= 400 ? /(?:error code:|Error) (1\d{3})\b/.exec(body)?.[1] : undefined
+}
+
+/** Returns what has run out, or undefined if the response is not Cloudflare's page for a limit. */
 export function findQuotaProblemInResponse(status: number, body: string): string | undefined {
-  const isLimit = status === 429 && /(?:error code:|Error) 1027\b/.test(body)
-  return isLimit ? "Cloudflare's Free plan has reached its limit for Worker requests" : undefined
+  const code = findCloudflareErrorCode(status, body)
+  if (status === 429 && code === '1027') {
+    return "Cloudflare's Free plan has reached its limit for Worker requests"
+  }
+
+  // This error has other causes too, so we do not claim to know which one it is
+  // (developers.cloudflare.com/workers/platform/spend-management/, December 2026).
+  return code === '1103' ? 'Cloudflare reports error 1103, as it does at a spending limit' : undefined
 }
