@@ -24,12 +24,12 @@ it('names the spending limit to a client that joins, and in the log', async () =
 
   expect(refusal.code).toBe('quota')
   expect(JSON.stringify(refusal)).toContain(CAUSE)
-  await expect.poll(() => JSON.stringify(logs.map((log) => log.mock.calls))).toContain(CAUSE)
+  await expect.poll(() => JSON.stringify(logs.map((log) => log.mock.calls))).toContain('spending cap')
 })
 
 it('names the spending limit in /health', async () => {
   onTestFinished(() => void vi.restoreAllMocks())
-  vi.spyOn(ServiceObject.prototype, 'call').mockImplementation(exceedLimit)
+  vi.spyOn(ServiceObject.prototype, 'run').mockImplementation(exceedLimit)
 
   expect(await fetchEdge('/health')).toMatchObject({
     status: 503,

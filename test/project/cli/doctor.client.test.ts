@@ -65,7 +65,7 @@ it('the doctor tests the credentials of a TURN server', needs('coturn'), async (
 it('the doctor works on a closed edge, and never blames the network for a refusal', async () => {
   const TOKEN_SECRET = 'a-secret-of-at-least-thirty-two-characters'
   const ADMIN_TOKEN = 'an-admin-token-of-thirty-two-characters'
-  await using edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ADMIN_TOKEN, ICE_SERVERS: '[]' } })
+  await edge.restart({ TOKEN_SECRET, ADMIN_TOKEN, ICE_SERVERS: '[]' })
   onTestFinished(() => void vi.unstubAllEnvs())
   const withoutToken = await examine(edge.url)
   expect(withoutToken).toContain('The remaining checks need a token')
