@@ -7,6 +7,17 @@ export interface ClassConfig {
   readonly exports: Readonly<Record<string, unknown>>
 }
 
+/** `optional` has the classes of each optional feature. Several features may share a class. */
+export function listDisabledClasses(
+  optional: Readonly<Record<string, readonly string[]>>,
+  enabledFeatures: readonly string[],
+): string[] {
+  const needed = enabledFeatures.flatMap((feature) => optional[feature] ?? [])
+  const all = new Set(Object.values(optional).flat())
+
+  return [...all].filter((name) => !needed.includes(name))
+}
+
 export function withoutClasses<Config extends ClassConfig>(
   config: Config,
   names: readonly string[],

@@ -9,6 +9,8 @@ import { launchWorker, type Workerd, type WorkerOptions } from './workerd.ts'
 export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
 export const BACKEND_MODULE = 'backend-client.js'
+/** With this compatibility flag, the runtime compiles a module only when it is imported. */
+export const LAZY_MODULES_FLAG = 'new_module_registry'
 /** Static assets that contain only the dashboard. */
 export const BUILT_ASSETS = join(WAYPOST_FOLDER, 'dist', 'assets')
 

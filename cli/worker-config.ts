@@ -4,11 +4,11 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { copyDashboard } from './assets.ts'
-import { withoutClasses } from './edge-classes.ts'
-import { BACKEND_MODULE, BUILT_EDGE, edgeConfig } from './local-edge.ts'
+import { listDisabledClasses, withoutClasses } from './edge-classes.ts'
+import { BACKEND_MODULE, BUILT_EDGE, edgeConfig, LAZY_MODULES_FLAG } from './local-edge.ts'
 import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
-import { dormantSource, workerSource } from './worker-source.ts'
+import { workerSource } from './worker-source.ts'
 import {
   importSettingChecks,
   type ModuleConfig,
@@ -50,8 +50,12 @@ export async function writeWorker(
 
   writeAssets(join(folder, ASSETS.directory), site)
 
-  const parts = { features, functions: project.functionsPath, hasSite: site !== undefined }
-  const source = workerSource(folder, parts) + dormantSource(dormantClasses)
+  const source = workerSource(folder, {
+    features,
+    dormantClasses,
+    functions: project.functionsPath,
+    hasSite: site !== undefined,
+  })
   writeFileSync(join(folder, 'worker.js'), source)
 
   const config = {
@@ -59,6 +63,7 @@ export async function writeWorker(
     // Both options shorten the cold start.
     minify: true,
     keep_names: false,
+    upload_source_maps: true,
     ...edgeDefaults,
     ...appConfig,
     main: 'worker.js',
@@ -91,9 +96,7 @@ export async function writeWorker(
 function selectClasses(features: readonly string[], appConfig: WranglerConfig) {
   // `optional` lists the classes of each optional feature, and is not one of wrangler's keys.
   const { optional, ...allFeaturesConfig } = edgeConfig()
-  const disabledClasses = Object.entries(optional)
-    .filter(([feature]) => !features.includes(feature))
-    .flatMap(([, classes]) => classes)
+  const disabledClasses = listDisabledClasses(optional, features)
 
   const { durable_objects } = withoutClasses(allFeaturesConfig, disabledClasses)
   const isDeleted = (name: string) => appConfig.exports?.[name]?.state === 'deleted'
@@ -127,8 +130,7 @@ function siteAssets({ assets }: WranglerConfig) {
 
 /**
  * The *backend* is a client that runs in the Worker for the application's server. This has wrangler
- * upload it as a module of its own. With the flag `new_module_registry`, the runtime compiles that
- * only when it is imported. Otherwise every new isolate would parse it.
+ * upload it as a module of its own. Otherwise every new isolate would parse it.
  */
 export function withLazyBackend(config: ModuleConfig): ModuleConfig {
   // wrangler searches only one folder for modules. If the application needs that for itself, the
@@ -140,7 +142,7 @@ export function withLazyBackend(config: ModuleConfig): ModuleConfig {
   const rule = { type: 'ESModule', globs: [`**/${BACKEND_MODULE}`], fallthrough: true }
   return {
     ...config,
-    compatibility_flags: mergeFlags(['new_module_registry'], config.compatibility_flags),
+    compatibility_flags: mergeFlags([LAZY_MODULES_FLAG], config.compatibility_flags),
     base_dir: BUILT_EDGE,
     find_additional_modules: true,
     rules: [rule, ...(config.rules ?? [])],
@@ -158,7 +160,7 @@ export function mergeFlags(
   }
 
   if (appFlags.includes('legacy_module_registry')) {
-    flags.delete('new_module_registry')
+    flags.delete(LAZY_MODULES_FLAG)
   }
 
   return [...flags]

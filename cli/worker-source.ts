@@ -1,4 +1,5 @@
-// Generates the JavaScript of the Worker for an application that has no Worker of its own.
+// Generates the JavaScript of the Worker for an application that has no Worker of its own, and for
+// this repository's wrangler.toml.
 
 import { join, relative, sep } from 'node:path'
 import { BUILT_EDGE } from './local-edge.ts'
@@ -13,6 +14,8 @@ export const importSpecifier = (folder: string, path: string) =>
 interface WorkerParts {
   /** The names of the enabled optional features. */
   readonly features: readonly string[]
+  /** The classes of disabled features, which are exported as placeholders. */
+  readonly dormantClasses: readonly string[]
   /** The path of the application's functions, if it has any. */
   readonly functions: string | undefined
   readonly hasSite: boolean
@@ -36,7 +39,7 @@ ${imports.join('\n')}
 
 ${classExports.join('\n')}
 export default ${handlerSource(parts)}
-`
+${dormantSource(parts.dormantClasses)}`
 }
 
 /** `site()` moves the edge from `/` to `/edge`, to make space for the application. */
@@ -52,10 +55,11 @@ function handlerSource({ functions, hasSite }: WorkerParts): string {
  * Returns the source of placeholders for the classes of disabled features. Cloudflare refuses a
  * deploy that drops a class, and we do not know which features earlier deploys had.
  *
- * A placeholder has no binding, so only a leftover socket or alarm can wake it. It closes its
- * sockets, and keeps its data and its alarm for the day when the feature is enabled again.
+ * Only leftovers can wake a placeholder: a socket, an alarm, or the revocation of a user who once
+ * had a socket there. It closes its sockets, and keeps its data and its alarm for the day when the
+ * feature is enabled again.
  */
-export function dormantSource(classes: readonly string[]): string {
+function dormantSource(classes: readonly string[]): string {
   return `
 import { DurableObject } from 'cloudflare:workers'
 
@@ -65,6 +69,12 @@ class Dormant extends DurableObject {
   }
   webSocketClose(socket) {
     socket.close(1001, 'this feature has been disabled')
+  }
+  hasSocketsOf() {
+    return false
+  }
+  recheckSockets() {
+    return false
   }
   alarm() {
     return this.ctx.storage.setAlarm(Date.now() + ${DORMANT_ALARM_MS})

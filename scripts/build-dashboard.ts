@@ -12,15 +12,11 @@ import {
 import { basename, join, parse } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import type { Plugin as ClientPlugin } from 'rolldown'
-import {
-  DASHBOARD_FOLDER,
-  DASHBOARD_HEADERS,
-  storedName,
-} from '../protocol/core/edge/dashboard-assets.ts'
+import { DASHBOARD_FOLDER, storedName } from '../protocol/core/edge/dashboard-assets.ts'
 import { bundlePlaygroundDevice } from './build-playground.ts'
 import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
-import { dist, root } from './paths.ts'
+import { root } from './paths.ts'
 
 /**
  * Makes the dashboard import the client from `waypost.js`, like any other page, instead of bundling
@@ -66,19 +62,6 @@ export async function dashboardFiles(
 export function writeDashboardAssets(folder: string, files: ReadonlyMap<string, Uint8Array>): void {
   const stored = new Map([...files].map(([name, contents]) => [storedName(name), contents]))
   replaceFolder(join(folder, DASHBOARD_FOLDER), stored)
-}
-
-/**
- * Writes the dashboard to dist/dashboard for this repository's wrangler.toml. That edge shares its
- * assets with no application, so Cloudflare serves them without the Worker.
- */
-export async function buildDashboard(): Promise<void> {
-  const headers = Object.entries(DASHBOARD_HEADERS).map(([name, value]) => `  ${name}: ${value}\n`)
-  const files = new Map(await dashboardFiles())
-  replaceFolder(
-    join(dist, 'dashboard'),
-    files.set('_headers', Buffer.from(`/*\n${headers.join('')}`)),
-  )
 }
 
 /** Writes only the changed files, each atomically, because an edge may be serving the folder. */

@@ -16,6 +16,7 @@ import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
 import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
 import { browserBundle } from './bundle.ts'
 import { dist, root } from './paths.ts'
+import { sourceConfig, workerBundle } from './source-edge.ts'
 
 const CLASSES = 'workers/index.ts'
 const WORKER_FEATURES = 'workers/features.ts'
@@ -23,8 +24,10 @@ const OBJECT_FEATURES = 'durable-objects/features.ts'
 const BACKEND_CLIENT = 'client/server/member/backend-client.ts'
 const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
-const { compatibility_date, compatibility_flags, durable_objects, exports, observability, vars } =
-  unstable_readConfig({ config: join(root, 'wrangler.toml') })
+const { compatibility_date, compatibility_flags } = sourceConfig()
+const { durable_objects, exports, observability, vars } = unstable_readConfig({
+  config: join(root, 'wrangler.toml'),
+})
 const BINDINGS: readonly { name: string; class_name: string }[] = durable_objects.bindings
 
 /**
@@ -76,19 +79,12 @@ export { edge }`,
 }
 
 const options = {
-  absWorkingDir: root,
-  bundle: true,
+  ...workerBundle,
   splitting: true,
-  format: 'esm',
-  target: 'es2024',
-  platform: 'browser',
-  conditions: ['workerd', 'worker', 'browser'],
-  external: ['cloudflare:*', 'node:*', 'workerd:*'],
-  loader: { '.sql': 'text' },
+  external: [...workerBundle.external, 'workerd:*'],
   // If Yjs sees `process`, it inspects the terminal, which makes workerd load its Node
   // compatibility layer on every cold start.
-  define: { 'process.env.NODE_ENV': '"production"', process: 'undefined' },
-  logLevel: 'warning',
+  define: { ...workerBundle.define, process: 'undefined' },
   chunkNames: 'chunk-[hash]',
 } as const satisfies BuildOptions
 
@@ -99,6 +95,9 @@ export async function buildEdge(): Promise<void> {
     plugins: [entries, externalBackend],
     entryPoints: Object.keys(ENTRIES).map((name) => ({ in: `entry:${name}`, out: name })),
     outdir: folder,
+    // wrangler merges these maps into the one that it uploads. Stack traces need only positions.
+    sourcemap: true,
+    sourcesContent: false,
     metafile: true,
     write: false,
   })

@@ -1,10 +1,11 @@
-// What `npm start`, the tests and the benchmarks need to run the edge from its sources: the
-// configuration in wrangler.toml, and the options to bundle it with.
+// What `npm start` and the tests need to run the edge from its sources, which is quicker than
+// building it: the configuration in wrangler.toml, and the options to bundle it with.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { BuildOptions } from 'esbuild'
 import { parse } from 'smol-toml'
+import { LAZY_MODULES_FLAG } from '../cli/local-edge.ts'
 import type { WorkerConfig } from '../cli/workerd-config.ts'
 import { root } from './paths.ts'
 
@@ -20,16 +21,14 @@ export function sourceConfig(repository = root): SourceConfig {
   return {
     name: config.name,
     compatibility_date: config.compatibility_date,
-    compatibility_flags: config.compatibility_flags,
+    // That flag belongs with the modules of a deploy, and `withLazyBackend` adds it for them.
+    compatibility_flags: config.compatibility_flags.filter((flag) => flag !== LAZY_MODULES_FLAG),
     durable_objects: { bindings: config.durable_objects.bindings },
     vars: config.vars,
   }
 }
 
-/**
- * The options that wrangler uses with our wrangler.toml: the same conditions and target, and no
- * minification.
- */
+/** These are wrangler's conditions and target. */
 export const workerBundle = {
   absWorkingDir: root,
   bundle: true,

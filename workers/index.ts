@@ -1,5 +1,5 @@
-// The edge's entry point. It exports the Worker and the Durable Object classes that wrangler.toml
-// binds.
+// The list of the Durable Object classes that wrangler.toml binds, and a Worker with every feature.
+// Tests run this file. A deploy gets only the enabled features, from scripts/build-edge.ts.
 
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'

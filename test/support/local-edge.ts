@@ -51,7 +51,7 @@ export interface EdgeOptions {
   readonly vars?: EdgeVars
   /** The path of a modified copy of the repository to run instead of this one. */
   readonly repository?: string
-  /** Overrides `main` in wrangler.toml, to run a different Worker. */
+  /** The Worker's entry file. Default: workers/index.ts. */
   readonly entry?: string
   /** Additional Durable Object classes exported by `entry`. Each is bound under its class name. */
   readonly classes?: readonly string[]

@@ -30,6 +30,7 @@ export interface Upload extends Metadata {
   /** The main module. */
   readonly script: string
   readonly modules: readonly File[]
+  readonly sourceMaps: readonly File[]
   /** The Durable Object classes that exist after this upload. */
   readonly classes: readonly string[]
 }
@@ -203,9 +204,11 @@ export class CloudflareApi implements Disposable {
     }
 
     const script = await (form.get(metadata.main_module) as File).text()
-    const modules = [...form.values()].filter((part) => typeof part !== 'string')
+    const files = [...form.values()].filter((part) => typeof part !== 'string')
+    const sourceMaps = files.filter(({ type }) => type === 'application/source-map')
+    const modules = files.filter((file) => !sourceMaps.includes(file))
     const classes = Object.keys(exports).filter((name) => exports[name]?.state !== 'deleted')
-    this.uploads.push({ ...metadata, account, script, modules, classes })
+    this.uploads.push({ ...metadata, account, script, modules, sourceMaps, classes })
 
     return {
       result: { id: 'app', etag: 'etag', deployment_id: 'c'.repeat(32), startup_time_ms: 1 },

@@ -2,10 +2,12 @@
 // the uploaded Worker contains.
 
 import { execFile } from 'node:child_process'
+import { hash } from 'node:crypto'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
+import { deployedWorker } from '../../../bench/deployed-edge.ts'
 import { root } from '../../../scripts/paths.ts'
 import { ExampleApp } from '../../examples/example-app.ts'
 import { readJson } from '../repository/repository-files.ts'
@@ -79,6 +81,23 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
       logs: { invocation_logs: false },
     })
   }
+})
+
+it('uploads the Worker that `wrangler deploy` builds in this repository, and that the benchmarks measure', async () => {
+  using api = new CloudflareApi()
+  const { deploy } = await setUp(api)
+  expect(await deploy()).toMatchObject({ ok: true })
+
+  const [upload] = api.uploads as [Upload]
+  const measured = await deployedWorker()
+  const files = [measured.script, ...Object.values(measured.modules ?? {})]
+  const scripts = upload.modules.filter(({ name }) => name.endsWith('.js'))
+  const uploaded = await Promise.all(scripts.map((file) => file.text()))
+
+  // A failure would otherwise print megabytes.
+  const digest = (text: string) => hash('sha256', text)
+  expect(uploaded.map(digest)).toEqual(files.map(digest))
+  expect(upload.sourceMaps.map(({ name }) => name)).toEqual(['worker.js.map'])
 })
 
 it('requires `account_id` if the user has two accounts, and creates no admin token in CI', async () => {

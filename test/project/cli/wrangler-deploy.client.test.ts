@@ -3,7 +3,8 @@
 // instead of installing its own.
 
 import { exec } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { SourceMap, type SourceMapping } from 'node:module'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { promisify } from 'node:util'
@@ -17,6 +18,9 @@ import { openClient } from '../../support/clients.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { trackedFiles } from '../repository/repository-files.ts'
 import { CloudflareApi, type Upload } from './cloudflare-api.ts'
+
+/** Every new isolate parses and runs the main script. This is 3% above its measured size. */
+const STARTUP_BYTES_MAX = 685_000
 
 const folder = mkdtempSync(join(tmpdir(), 'waypost-checkout-'))
 const checkout = join(folder, 'waypost')
@@ -48,7 +52,7 @@ async function deployCheckout(): Promise<Upload> {
   await promisify(exec)('npx wrangler deploy', { cwd: checkout, env })
 
   expect(api.secrets).toEqual({})
-  expect(api.assets).toContain('/index.html')
+  expect(api.assets).toContain('/_waypost/index.html.txt')
   return api.uploads[0] as Upload
 }
 
@@ -62,7 +66,7 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
       const useSQLite = upload.exports?.[className]?.storage === 'sqlite'
       Object.assign(options.durableObjects, { [name]: { className, useSQLite } })
     } else if (type === 'assets') {
-      const directory = join(checkout, 'dist', 'dashboard')
+      const directory = join(checkout, 'dist', 'assets')
       Object.assign(options, {
         assets: { directory, binding: name, routerConfig: { has_user_worker: true } },
       })
@@ -73,7 +77,7 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
   }
 
   const modules = upload.modules.map(async (file) => ({
-    type: file.name === upload.main_module ? ('ESModule' as const) : ('Text' as const),
+    type: file.name.endsWith('.js') ? ('ESModule' as const) : ('Text' as const),
     path: join(folder, file.name),
     contents: await file.text(),
   }))
@@ -114,6 +118,26 @@ beforeAll(async () => {
 afterAll(async () => {
   await edge?.dispose()
   rmSync(folder, { recursive: true, force: true })
+})
+
+it('uploads a small script, and the backend as a module that loads when it is used', () => {
+  expect(Buffer.byteLength(upload.script)).toBeLessThan(STARTUP_BYTES_MAX)
+  expect(upload.modules.map(({ name }) => name)).toEqual(['worker.js', 'LICENSES.txt', 'backend-client.js'])
+  expect(upload.compatibility_flags).toContain('new_module_registry')
+})
+
+it('uploads a source map that leads from the script back to our sources', async () => {
+  const [file] = upload.sourceMaps as [File]
+  const map = new SourceMap(JSON.parse(await file.text()))
+
+  const message = 'no enabled feature has the service'
+  const linesBefore = upload.script.slice(0, upload.script.indexOf(message)).split('\n')
+  const position = [linesBefore.length - 1, linesBefore.at(-1)?.length ?? 0] as const
+  const { originalSource, originalLine } = map.findEntry(...position) as SourceMapping
+
+  const path = 'durable-objects/core/service-object.ts'
+  expect(originalSource).toContain(path)
+  expect(readFileSync(join(root, path), 'utf8').split('\n')[originalLine]).toContain(message)
 })
 
 it('generates one secret for concurrent first requests, and keeps it after a restart', async () => {

@@ -88,7 +88,7 @@ describe('the package', () => {
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
-      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
+      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|js\.map|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
       /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
       /^examples\/[\w./-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
