@@ -3,7 +3,8 @@
 //
 // The repository's export lists include every feature and class. An application should get only the
 // default features from the main entry point, and each optional feature from a separate entry
-// point. The build therefore splits those lists by the folder that each line exports from.
+// point. The build therefore splits the lists of features by the folder that each line exports from,
+// and gives each part the classes that its feature declares.
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -13,6 +14,7 @@ import { withoutClasses } from '../cli/edge-classes.ts'
 import { BACKEND_MODULE } from '../cli/local-edge.ts'
 import { withPrivateYjs } from '../cli/yjs-marker.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
+import * as features from '../workers/features.ts'
 import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
 import { browserBundle } from './bundle.ts'
 import { dist, root } from './paths.ts'
@@ -30,18 +32,32 @@ const { durable_objects, exports, observability, vars } = unstable_readConfig({
 })
 const BINDINGS: readonly { name: string; class_name: string }[] = durable_objects.bindings
 
-/**
- * Returns the exports of a list that belong to `part`, which is an optional feature or 'default'.
- */
+/** The classes that each optional feature needs. The compatibility servers all need the same one. */
+const OPTIONAL_CLASSES = Object.fromEntries(
+  OPTIONAL.map((name) => {
+    const feature = Object.values(features).find((each) => each.name === name)
+    return [name, Object.values(feature?.objects ?? {})]
+  }),
+)
+
+/** `part` is an optional feature, or 'default'. */
+function classesOf(part: string): readonly string[] {
+  const optional = Object.values(OPTIONAL_CLASSES).flat()
+  const all = BINDINGS.map(({ class_name: name }) => name)
+
+  return OPTIONAL_CLASSES[part] ?? all.filter((name) => !optional.includes(name))
+}
+
+/** Returns the exports of a list that belong to `part`. */
 function exportsOf(part: string, list: string): string {
   const lines = readFileSync(join(root, list), 'utf8').match(/^export \{[^}]*\} from '.*'$/gm) ?? []
   const partOf = (line: string) => OPTIONAL.find((name) => line.includes(`/${name}/`)) ?? 'default'
-  return ['export {}', ...lines.filter((line) => partOf(line) === part)].join('\n')
-}
+  const belongs = (line: string) =>
+    list === CLASSES
+      ? classesOf(part).some((name) => line.includes(` ${name} `))
+      : partOf(line) === part
 
-function classesOf(part: string): readonly string[] {
-  const names: readonly string[] = exportsOf(part, CLASSES).match(/\w+/g) ?? []
-  return BINDINGS.map(({ class_name: name }) => name).filter((name) => names.includes(name))
+  return ['export {}', ...lines.filter(belongs)].join('\n')
 }
 
 const objectsSource = (part: string) => `export * from 'part:${part}:${CLASSES}'
@@ -54,9 +70,9 @@ import * as features from 'part:${name}:${WORKER_FEATURES}'
 import { exportedFeatures } from './workers/core/exported-features.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
 
-const edgeSource = (features: string) => `import { edgeWith } from './workers/mounted-edge.ts'
+const edgeSource = (list: string) => `import { edgeWith } from './workers/mounted-edge.ts'
 import { EdgeObject } from './durable-objects/core/edge-object.ts'
-import * as features from '${features}'
+import * as features from '${list}'
 const edge = edgeWith(features, EdgeObject.features)`
 
 /** The source of each file of dist/edge. */
@@ -120,15 +136,14 @@ export async function buildEdge(): Promise<void> {
 
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
   const platform = { compatibility_date, compatibility_flags, observability }
-  const optional = Object.fromEntries(OPTIONAL.map((name) => [name, classesOf(name)]))
   const whole = { ...platform, durable_objects, exports, vars }
-  addJson('all-features.json', { ...whole, optional })
+  addJson('all-features.json', { ...whole, optional: OPTIONAL_CLASSES })
 
   // An application's own Worker selects features through its exports, so it does not need the
   // FEATURES setting.
   const { FEATURES: _, ...ownVars } = vars
   addJson('wrangler.json', {
-    ...withoutClasses(whole, Object.values(optional).flat()),
+    ...withoutClasses(whole, Object.values(OPTIONAL_CLASSES).flat()),
     assets: { directory: 'node_modules/waypost/dist/assets', binding: 'ASSETS' },
     vars: ownVars,
   })

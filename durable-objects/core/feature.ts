@@ -23,6 +23,8 @@ export interface ObjectFeature {
   configure?(option: unknown): void
   /** The feature's services, by name. service-object.ts runs each in a Durable Object. */
   readonly services?: Readonly<Record<string, ServiceClass>>
+  /** Imports the feature's `CompatServer`, when compat-object.ts starts one of its objects. */
+  loadCompatServer?(): Promise<new (ctx: DurableObjectState, env: never) => object>
   /** Called when an object that clients connect to starts. */
   createPeerGuard?(host: SocketHost): PeerGuard
   /**

@@ -27,10 +27,12 @@ import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
+import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
+import { CompatServer } from '../../core/compat-server.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import { Shards } from '../../core/object-calls.ts'
-import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import { type ShardBindings, Shards } from '../../core/object-calls.ts'
+import type { AcceptResult } from '../../core/socket-object.ts'
 import type { Closure, SocketSettings } from '../../core/sockets.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
 import { Reservations } from './reservations.ts'
@@ -43,9 +45,7 @@ interface Shard {
   withdraw(src: string, dst: string): Promise<boolean> | boolean
 }
 
-interface Bindings extends SocketSettings, ServiceEnv {
-  readonly PEERJS_SHARDS: { getByName(name: string): Shard }
-}
+interface Bindings extends SocketSettings, ShardBindings, ServiceEnv {}
 
 /** A client's use of a PeerJS id. It is saved with the socket. */
 interface Claim {
@@ -75,16 +75,15 @@ const RESERVATION_COST = { rows: 3, bytes: 0, retentionDays: 1 }
 /** No attacker can make the edge close a socket for missed heartbeats, or for a new deployment. */
 const UNPROVOKED_REASONS: ReadonlySet<string> = new Set(['vanished', 'edge-changed'])
 
-export class PeerjsShard extends SocketObject<Bindings> {
-  protected readonly className = 'PeerjsShard'
-  protected readonly sockets = new CompatSockets<Claim>(this.ctx, this.env, {
-    binding: 'PEERJS_SHARDS',
+export class PeerjsShard extends CompatServer<Bindings> {
+  readonly sockets = new CompatSockets<Claim>(this.ctx, this.env, {
+    binding: COMPAT_BINDING,
     limits: SIGNALING_LIMITS,
     onLeave: (_, claim, closure) => this.#onSocketClosed(claim, closure),
   })
   readonly #socketById = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketById.has(id))
-  readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
+  readonly #shards = new Shards<Shard>(this.ctx, this.env, this)
   readonly #queue = new SignalQueue()
   /** The oldest comes first. */
   readonly #pendingOffers = new Set<PendingOffer>()
@@ -98,7 +97,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
   }
 
-  protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
+  async accept(upgrade: Upgrade): Promise<AcceptResult> {
     const budget = new Budget(this.env, Date.now, logFailure)
     const isPaid = await budget.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
 
@@ -129,7 +128,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     })
   }
 
-  override webSocketMessage(
+  webSocketMessage(
     socket: WebSocket,
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
@@ -171,8 +170,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
     return this.#queue.withdraw(src, dst)
   }
 
-  probe(): { readonly waiting: number } {
-    return { waiting: this.#queue.size }
+  countQueued(): number {
+    return this.#queue.size
   }
 
   #findOwner(id: string): string | undefined {

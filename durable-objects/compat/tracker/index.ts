@@ -27,10 +27,12 @@ import {
   Swarms,
 } from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
+import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
+import { CompatServer } from '../../core/compat-server.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import { Shards } from '../../core/object-calls.ts'
-import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import { type ShardBindings, Shards } from '../../core/object-calls.ts'
+import type { AcceptResult } from '../../core/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
 
@@ -58,8 +60,7 @@ interface Shard {
   deliver(to: SocketId, frame: string): Promise<void> | undefined
 }
 
-interface Bindings extends SocketSettings {
-  readonly TRACKERS: { getByName(name: string): Shard }
+interface Bindings extends SocketSettings, ShardBindings {
   readonly TRACKER_SHARDS?: string | number
 }
 
@@ -70,16 +71,15 @@ interface SocketState {
   readonly joined: Map<string, Membership>
 }
 
-export class Tracker extends SocketObject<Bindings> {
-  protected readonly className = 'Tracker'
-  protected readonly sockets = new CompatSockets<SocketState>(this.ctx, this.env, {
-    binding: 'TRACKERS',
+export class Tracker extends CompatServer<Bindings> {
+  readonly sockets = new CompatSockets<SocketState>(this.ctx, this.env, {
+    binding: COMPAT_BINDING,
     limits: TRACKER_LIMITS,
     onLeave: (_, state) => this.#leaveAllSwarms(state),
   })
   readonly #socketById = new Map<SocketId, WebSocket>()
   readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
-  readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
+  readonly #shards = new Shards<Shard>(this.ctx, this.env, this)
   #swarms = this.#createSwarms()
   #rebuildAtMs = 0
   /** The rebuild in progress, if any. Requests wait for it in the order in which they arrived. */
@@ -92,7 +92,7 @@ export class Tracker extends SocketObject<Bindings> {
     }
   }
 
-  protected accept(upgrade: Upgrade): AcceptResult {
+  accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       const id = `${this.#shards.index} ${crypto.randomUUID().slice(-12)}`
       this.sockets.setData(socket, { id, joined: new Map() })
@@ -100,7 +100,7 @@ export class Tracker extends SocketObject<Bindings> {
     })
   }
 
-  override webSocketMessage(
+  webSocketMessage(
     socket: WebSocket,
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
@@ -171,10 +171,6 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   /** Called by the edge's health check. */
-  probe(): { readonly swarms: number } {
-    return { swarms: this.#swarms.size }
-  }
-
   #findOwningShard(hash: string): number {
     return this.#shardCount === 1 ? 0 : shardIndex(hash, this.#shardCount)
   }

@@ -1,4 +1,4 @@
-// The Durable Object that acts as a network's signaling server for y-webrtc clients. Clients
+// A network's signaling server for y-webrtc clients. Clients
 // subscribe to topics, and whatever is published to a topic goes to all of its subscribers.
 // Subscriptions are saved only with their sockets, so they survive hibernation, and a crash leaves
 // no stale subscriber. The constructor rebuilds the index by topic from them.
@@ -11,16 +11,17 @@ import {
   Y_WEBRTC_PING,
   Y_WEBRTC_PONG,
 } from '../../../protocol/compat/y-webrtc/frames.ts'
+import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
+import { CompatServer } from '../../core/compat-server.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import type { AcceptResult } from '../../core/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
 
-export class YWebrtcHub extends SocketObject<SocketSettings> {
-  protected readonly className = 'YWebrtcHub'
+export class YWebrtcHub extends CompatServer {
   readonly #subscribers = new Map<string, Set<WebSocket>>()
-  protected readonly sockets = new CompatSockets<readonly string[]>(this.ctx, this.env, {
-    binding: 'Y_WEBRTC_HUBS',
+  readonly sockets = new CompatSockets<readonly string[]>(this.ctx, this.env, {
+    binding: COMPAT_BINDING,
     limits: Y_WEBRTC_LIMITS,
     onLeave: (socket, topics) => this.#unsubscribe(socket, topics),
   })
@@ -34,11 +35,11 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     }
   }
 
-  protected accept(upgrade: Upgrade): AcceptResult {
+  accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.acceptOrRefuse(upgrade)
   }
 
-  override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
+  webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     const length = typeof data === 'string' ? data.length : data.byteLength
     const isWithinLimits = this.sockets.charge(socket, length)
     if (!isWithinLimits) {
@@ -62,10 +63,6 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       case 'unsubscribe':
         return this.#unsubscribe(socket, frame.topics)
     }
-  }
-
-  probe(): { readonly topics: number } {
-    return { topics: this.#subscribers.size }
   }
 
   #publish(from: WebSocket, topic: string, dataJson: string): void {

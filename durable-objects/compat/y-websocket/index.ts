@@ -1,4 +1,4 @@
-// The Durable Object that stores one Yjs document and syncs it with y-websocket clients. Incoming
+// The server that stores one Yjs document and syncs it with y-websocket clients. Incoming
 // updates are buffered briefly, then stored by stored-y-doc.ts, and only then broadcast. The
 // platform holds back outgoing frames until earlier writes are durable, so a crash loses no update
 // that a client has received.
@@ -25,9 +25,11 @@ import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/m
 import { fromStoredPayer, type Payer } from '../../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
+import { CompatServer } from '../../core/compat-server.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
+import type { AcceptResult } from '../../core/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
@@ -71,8 +73,7 @@ interface BufferedUpdates {
 
 type Settings = SocketSettings & ServiceEnv
 
-export class YWebsocketRoom extends SocketObject<Settings> {
-  protected readonly className = 'YWebsocketRoom'
+export class YWebsocketRoom extends CompatServer<Settings> {
   #document = new StoredYDoc(this.ctx.storage)
   readonly #documentExpiry = new Expiry(this.ctx.storage)
   readonly #budget = new Budget(this.env, Date.now, logFailure)
@@ -85,8 +86,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
    * An awareness *clock* counts the changes to a client's state. We save the clocks as each
    * socket's data, so that they survive hibernation.
    */
-  protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(this.ctx, this.env, {
-    binding: 'Y_WEBSOCKET_ROOMS',
+  readonly sockets = new CompatSockets<readonly AwarenessClock[]>(this.ctx, this.env, {
+    binding: COMPAT_BINDING,
     limits: Y_WEBSOCKET_LIMITS,
     onLeave: (socket, clocks) => this.#announceDeparture(socket, clocks),
   })
@@ -98,7 +99,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
   }
 
-  protected accept(upgrade: Upgrade): AcceptResult {
+  accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
       if (!this.#isOpenEdge(socket)) {
@@ -117,7 +118,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     })
   }
 
-  override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
+  webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     // The protocol has no text frames, so we treat one like an empty frame, which is malformed.
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
 
@@ -159,10 +160,6 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     // This drops the copy in memory. The new instance reads nothing until it is first used.
     this.#document = new StoredYDoc(this.ctx.storage)
     await deleteEverything(this.ctx.storage)
-  }
-
-  probe(): { readonly sockets: number } {
-    return { sockets: this.sockets.all.size }
   }
 
   /** Only an edge with access control limits how long a socket may stay (`untilMs`). */

@@ -9,15 +9,15 @@ import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
 
 const LEFT_OUT = {
-  'its services are listed one by one': ['SERVICE_OBJECTS'],
+  'what it runs is listed one by one': ['COMPAT_OBJECTS', 'SERVICE_OBJECTS'],
   'it stores only the state of open sockets': [
-    'PEERJS_SHARDS',
     'ROOMS',
     'TOPIC_RELAYS',
-    'TRACKERS',
     'TUNNEL_INBOXES',
-    'Y_WEBRTC_HUBS',
     'hops',
+    'peerjs',
+    'tracker',
+    'y-webrtc',
   ],
   'it describes the running deployment': ['budget', 'catalog', 'drain', 'metrics'],
   'a restore must not overwrite it': ['audit'],
@@ -29,7 +29,10 @@ it('every class and service is in BACKED_UP_STORES, or is left out on purpose', 
   const services = [CORE, ...Object.values(objectFeatures)].flatMap(({ services = {} }) =>
     Object.keys(services),
   )
+  const servers = Object.values(objectFeatures).flatMap((feature) =>
+    feature.loadCompatServer ? feature.name : [],
+  )
   const leftOut = Object.values(LEFT_OUT).flat()
-  const backedUp = [...classes, ...services].filter((store) => !leftOut.includes(store))
+  const backedUp = [...classes, ...services, ...servers].filter((store) => !leftOut.includes(store))
   expect(backedUp.sort()).toEqual(BACKED_UP_STORES.toSorted())
 })

@@ -5,7 +5,7 @@ import { abortAllDurableObjects, evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { createToken } from '../../../client/server/index.ts'
-import type { PeerjsShard } from '../../../durable-objects/compat/peerjs/index.ts'
+import type { CompatObject } from '../../../durable-objects/core/compat-object.ts'
 import {
   PEERJS_OFFER_TIMEOUT_MS,
   PEERJS_RESERVED_MS,
@@ -20,8 +20,8 @@ import { freezeClock } from '../../support/frozen-clock.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
-const { PEERJS_SHARDS } = env as unknown as { PEERJS_SHARDS: DurableObjectNamespace<PeerjsShard> }
-const shardOf = (id: string) => PEERJS_SHARDS.getByName(`default/${peerjsShardIndex(id)}`)
+const { COMPAT_OBJECTS } = env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace<CompatObject> }
+const shardOf = (id: string) => COMPAT_OBJECTS.getByName(`default/peerjs/${peerjsShardIndex(id)}`)
 const offer = (dst: string) => ({ type: 'OFFER', dst, payload: { connectionId: 'c' } })
 const open = (id: string, token = 'secret', key = 'peerjs') =>
   jsonClient(`/compat/peerjs/peerjs?key=${key}&id=${id}&token=${token}`)
@@ -55,13 +55,13 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
   freezeClock()
   const caller = await peer('caller')
   caller.send(offer('late'))
-  await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
+  await expect.poll(async () => await shardOf('late').run('countQueued', [])).toBe(1)
   expect(await (await peer('late')).next()).toEqual({ ...offer('late'), src: 'caller' })
   caller.send(offer('absent'))
 
   // The caller also sends an offer to itself. Its arrival shows that the caller's shard has handled
   // the first offer.
-  await expect.poll(async () => (await shardOf('absent').probe()).waiting).toBe(1)
+  await expect.poll(async () => await shardOf('absent').run('countQueued', [])).toBe(1)
   caller.send(offer('caller'))
   await caller.next()
   await later(PEERJS_OFFER_TIMEOUT_MS + 1_000, async () => {

@@ -17,7 +17,7 @@ import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../support/edge/json-client.ts'
 
-const { TRACKERS } = env as unknown as { TRACKERS: DurableObjectNamespace }
+const { COMPAT_OBJECTS } = env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace }
 const id = (name: string) => name.padEnd(20, '\xff')
 const announce = (name: string, more = {}) => ({
   action: 'announce',
@@ -38,7 +38,7 @@ async function member(network: string, name: string, more = {}) {
 
 it('after hibernation, offers are distributed to the members in rotation, and answers reach the sender of the offer', async () => {
   const [bob, carol] = [await member('relay', 'bob'), await member('relay', 'carol')]
-  await evictDurableObject(TRACKERS.getByName('relay/0'))
+  await evictDurableObject(COMPAT_OBJECTS.getByName('relay/tracker/0'))
   const alice = await member('relay', 'alice', { offers: [OFFER] })
   alice.send(announce('alice', { offers: [OFFER] }))
   expect(await alice.next()).toMatchObject({ complete: 0, incomplete: 3 })
@@ -118,7 +118,7 @@ it('limits the number of swarms per socket, even after hibernation', async () =>
     expect(await client.next()).toHaveProperty('interval')
   }
 
-  await evictDurableObject(TRACKERS.getByName('many/0'))
+  await evictDurableObject(COMPAT_OBJECTS.getByName('many/tracker/0'))
   join(0)
   expect(await client.next()).toHaveProperty('failure reason')
 })
@@ -127,7 +127,7 @@ it('limits the number of open sockets per address, and does not count silent soc
   async function statusFor(address: string) {
     const url = new URL('https://edge.example')
     setSocketCaller(url, { address, payer: 'local' })
-    const answer = await TRACKERS.getByName('address/0').fetch(url, {
+    const answer = await COMPAT_OBJECTS.getByName('address/tracker/0').fetch(url, {
       headers: { Upgrade: 'websocket' },
     })
     answer.webSocket?.accept()
@@ -145,7 +145,7 @@ it('limits the number of open sockets per address, and does not count silent soc
 
 it('a swarm spans several objects, even after all of them have hibernated', () =>
   deployedWith({ TRACKER_SHARDS: 3 }, async () => {
-    const objects = [0, 1, 2].map((at) => TRACKERS.getByName(`wide/${at}`))
+    const objects = [0, 1, 2].map((at) => COMPAT_OBJECTS.getByName(`wide/tracker/${at}`))
     const socketCounts = () =>
       Promise.all(
         objects.map((each) => runInDurableObject(each, (_, ctx) => ctx.getWebSockets().length)),

@@ -1,7 +1,7 @@
 // The edge Worker, modified to log a line whenever a y-webrtc object runs.
 
-import { YWebrtcHub as Original } from '../../../workers/index.ts'
+import { CompatObject as Original } from '../../../workers/index.ts'
 import { loggedObject } from '../../support/edge/logged-object.ts'
 
 export { default } from '../../../workers/index.ts'
-export const YWebrtcHub = loggedObject(Original)
+export const CompatObject = loggedObject(Original)

@@ -8,7 +8,7 @@ import { COPIES_RATE } from '../../../protocol/core/edge/compat/limits.ts'
 import { compatClient } from '../../support/edge/compat-client.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 
-const { Y_WEBRTC_HUBS } = env as unknown as { Y_WEBRTC_HUBS: DurableObjectNamespace }
+const { COMPAT_OBJECTS } = env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace }
 const published = (topic: string, clients: number) => ({
   type: 'publish',
   topic,
@@ -39,7 +39,7 @@ it('subscriptions and subscriber counts survive hibernation', async () => {
   bob.send({ type: 'unsubscribe', topics: ['a'] })
   bob.publish('a')
   await expect.poll(() => alice.frames.length).toBe(3)
-  await evictDurableObject(Y_WEBRTC_HUBS.getByName('default/compat/y-webrtc'))
+  await evictDurableObject(COMPAT_OBJECTS.getByName('default/y-webrtc/hub'))
   bob.send({ type: 'ping' })
   await expect.poll(bob.last).toEqual({ type: 'pong' })
   alice.publish('a')
@@ -88,7 +88,7 @@ it('a client cannot amplify its frames without limit by subscribing on many sock
   const clients = await Promise.all(
     Array.from({ length: 10 }, () => compatClient('y-webrtc?network=fan', address)),
   )
-  const hub = Y_WEBRTC_HUBS.getByName('fan/compat/y-webrtc')
+  const hub = COMPAT_OBJECTS.getByName('fan/y-webrtc/hub')
 
   for (const { socket } of clients) {
     socket.send('{"type":"subscribe","topics":["fan"]}')

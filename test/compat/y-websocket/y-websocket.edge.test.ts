@@ -17,8 +17,8 @@ import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
 
 const objectOf = (room: string) =>
-  (env as unknown as { Y_WEBSOCKET_ROOMS: DurableObjectNamespace }).Y_WEBSOCKET_ROOMS.getByName(
-    `default/${room}`,
+  (env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace }).COMPAT_OBJECTS.getByName(
+    `default/y-websocket/${room}`,
   )
 
 async function open(room: string) {

@@ -5,14 +5,11 @@ export {
   BackendMember,
   DhtShard,
   DocumentLog,
-  PeerjsShard,
+  CompatObject,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,
   TopicRelay,
-  Tracker,
   TunnelInbox,
-  YWebrtcHub,
-  YWebsocketRoom,
 } from '../../../workers/index.ts'
 export { Chat, default } from '../../compat/parties/worker.edge.ts'

@@ -73,6 +73,8 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
   expect(featuresIn(full)).toEqual(Object.keys(TRACES))
   expect(full.classes).toEqual(Object.keys(readJson('dist/edge/all-features.json').exports))
 
+  expect(full.classes).toHaveLength(10)
+
   for (const { observability } of api.uploads) {
     expect(observability).toMatchObject({
       enabled: true,
@@ -127,27 +129,27 @@ it('requires `account_id` if the user has two accounts, and creates no admin tok
 it('keeps the class of a feature that is switched off, unless it is marked as deleted', async () => {
   using api = new CloudflareApi()
   const { app, variables, deploy } = await setUp(api)
-  app.write('wrangler.toml', '[vars]\nFEATURES = "peerjs,tracker"\n')
+  app.write('wrangler.toml', '[vars]\nFEATURES = "agreement,peerjs,tracker"\n')
   expect(await deploy()).toMatchObject({ ok: true })
 
-  app.write('wrangler.toml', '[exports.Tracker]\ntype = "durable-object"\nstate = "deleted"\n')
+  app.write('wrangler.toml', '[exports.CompatObject]\ntype = "durable-object"\nstate = "deleted"\n')
   const { ok, output } = await deploy()
   expect(ok, output).toBe(true)
 
   const [before, after] = api.uploads as [Upload, Upload]
   expect(featuresIn(after)).toEqual([])
-  expect(after.classes).toEqual(before.classes.filter((name) => name !== 'Tracker'))
-  expect(after.script.match(/ as (PeerjsShard|Tracker)\b/g)).toEqual([' as PeerjsShard'])
+  expect(after.classes).toEqual(before.classes.filter((name) => name !== 'CompatObject'))
+  expect(after.script.match(/ as (AgreementLog|CompatObject)\b/g)).toEqual([' as AgreementLog'])
 
   // The stand-in does refuse the same Worker without that class.
   const path = '.waypost/deploy/wrangler.json'
   const config = JSON.parse(readFileSync(join(app.folder, path), 'utf8'))
   app.write(
     path,
-    JSON.stringify({ ...config, exports: { ...config.exports, PeerjsShard: undefined } }),
+    JSON.stringify({ ...config, exports: { ...config.exports, AgreementLog: undefined } }),
   )
   const refused = await app.runWith(variables, 'wrangler', 'deploy', '--config', path)
-  expect(refused.output).toContain("[orphaned_provisioned_namespace] class 'PeerjsShard'")
+  expect(refused.output).toContain("[orphaned_provisioned_namespace] class 'AgreementLog'")
 })
 
 it('deploys an app that is closed in development only once the Worker has a TOKEN_SECRET', async () => {

@@ -13,19 +13,15 @@ import {
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { hashText } from '../../core/admission-context.ts'
-import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { type CompatObjects, forwardCompatSocket } from '../../core/routes/compat-socket.ts'
+import { COMPAT_CLASSES, forwardCompatSocket } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
-interface Bindings extends Env {
-  readonly PEERJS_SHARDS: CompatObjects
-}
-
 export const peerjs: EdgeFeature = {
   name: 'peerjs',
-  objects: { PEERJS_SHARDS: 'PeerjsShard' },
+  objects: COMPAT_CLASSES,
   routes: {
     'GET /compat/peerjs': {
       summary: 'Check that this edge is a PeerServer',
@@ -85,7 +81,7 @@ async function openSocket(c: EdgeContext): Promise<Response> {
   // keeps its id when its access token is renewed.
   const userId = c.get('compat').access?.userId
   const owner = await hashText(userId === undefined ? `token ${token}` : `user ${userId}`)
-  return forwardCompatSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardIndex(id)}`, {
+  return forwardCompatSocket(c, 'peerjs', `${peerjsShardIndex(id)}`, {
     [PEERJS_ID_HEADER]: id,
     [PEERJS_OWNER_HEADER]: toBase64url(owner),
   })

@@ -5,19 +5,18 @@ import { shardIndex } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
-  type CompatObjects,
+  COMPAT_CLASSES,
   forwardCompatSocket,
 } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
-  readonly TRACKERS: CompatObjects
   readonly TRACKER_SHARDS?: string | number
 }
 
 export const tracker: EdgeFeature = {
   name: 'tracker',
-  objects: { TRACKERS: 'Tracker' },
+  objects: COMPAT_CLASSES,
   settings: { TRACKER_SHARDS },
   routes: {
     'GET /compat/tracker': {
@@ -40,5 +39,5 @@ async function openSocket(c: EdgeContext): Promise<Response> {
   const shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS)
   const shard = shardIndex(client.address ?? crypto.randomUUID(), shardCount)
 
-  return forwardCompatSocket(c, env.TRACKERS, `${shard}`)
+  return forwardCompatSocket(c, 'tracker', `${shard}`)
 }

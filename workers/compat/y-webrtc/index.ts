@@ -1,20 +1,16 @@
 // The signaling route for unmodified y-webrtc clients. See docs/compat/y-webrtc.md.
 
-import type { EdgeFeature, Env } from '../../core/feature.ts'
+import type { EdgeFeature } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
-  type CompatObjects,
+  COMPAT_CLASSES,
   forwardCompatSocket,
 } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 
-interface Bindings extends Env {
-  readonly Y_WEBRTC_HUBS: CompatObjects
-}
-
 export const yWebrtc: EdgeFeature = {
   name: 'y-webrtc',
-  objects: { Y_WEBRTC_HUBS: 'YWebrtcHub' },
+  objects: COMPAT_CLASSES,
   routes: {
     'GET /compat/y-webrtc': {
       summary: 'Open the signaling socket of a y-webrtc client',
@@ -24,7 +20,7 @@ export const yWebrtc: EdgeFeature = {
       // We refuse with an HTTP error instead of closing the socket, because the client reconnects
       // without any backoff if its socket was open even briefly.
       refusalStyle: 'status',
-      handler: (c) => forwardCompatSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
+      handler: (c) => forwardCompatSocket(c, 'y-webrtc', 'hub'),
     },
   },
 }

@@ -1,21 +1,17 @@
 // The route for unmodified y-websocket clients. See docs/compat/y-websocket.md.
 
-import type { EdgeFeature, Env } from '../../core/feature.ts'
+import type { EdgeFeature } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
-  type CompatObjects,
+  COMPAT_CLASSES,
   forwardCompatSocket,
 } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
-interface Bindings extends Env {
-  readonly Y_WEBSOCKET_ROOMS: CompatObjects
-}
-
 export const yWebsocket: EdgeFeature = {
   name: 'y-websocket',
-  objects: { Y_WEBSOCKET_ROOMS: 'YWebsocketRoom' },
+  objects: COMPAT_CLASSES,
   routes: {
     'GET /compat/y-websocket/:room': {
       summary: 'Sync a Yjs document with a y-websocket client',
@@ -25,7 +21,7 @@ export const yWebsocket: EdgeFeature = {
       ...SOCKET_ROUTE_DEFAULTS,
       refusalStyle: 'close',
       handler: (c) =>
-        forwardCompatSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
+        forwardCompatSocket(c, 'y-websocket', c.req.param('room') ?? ''),
     },
   },
 }

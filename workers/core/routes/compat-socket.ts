@@ -2,12 +2,19 @@
 // features that serve those clients are in workers/compat.
 
 import { OBJECT_FULL_STATUS, setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import type { EdgeContext, Namespace } from '../feature.ts'
+import { COMPAT_BINDING, compatObjectName } from '../../../protocol/core/edge/compat/object-name.ts'
+import type { EdgeContext, Env, Namespace } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 
 export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
+
+interface Bindings extends Env {
+  readonly [COMPAT_BINDING]: CompatObjects
+}
+
+/** The `objects` of each feature that calls `forwardCompatSocket`. */
+export const COMPAT_CLASSES = { [COMPAT_BINDING]: 'CompatObject' }
 
 /** The query of a third-party client's socket. */
 export const COMPAT_QUERY = {
@@ -16,12 +23,12 @@ export const COMPAT_QUERY = {
 }
 
 /**
- * Hands a third-party client's socket to the object called `name` in its network. The client's
+ * Hands a third-party client's socket to the object of `server` called `name` in its network. The client's
  * query is removed, because it contains the token.
  */
 export async function forwardCompatSocket(
   c: EdgeContext,
-  objects: CompatObjects,
+  server: string,
   name: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<Response> {
@@ -29,7 +36,8 @@ export async function forwardCompatSocket(
   setSocketCaller(url, c.get('compat').socketCaller)
 
   const request = new Request(url, { headers: { ...headers, Upgrade: 'websocket' } })
-  const object = objects.getByName(roomObjectName(c.get('network'), name))
+  const objectName = compatObjectName({ network: c.get('network'), server, name })
+  const object = (c.env as Bindings)[COMPAT_BINDING].getByName(objectName)
 
   return translateFullResponse(c, await object.fetch(request))
 }
