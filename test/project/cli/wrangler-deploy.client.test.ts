@@ -3,7 +3,8 @@
 // checkout links to our node_modules instead of installing its own.
 
 import { exec } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { SourceMap, type SourceMapping } from 'node:module'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -20,13 +21,18 @@ import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { trackedFiles } from '../repository/repository-files.ts'
 import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
 
+/** Every new isolate parses and runs the main script. This is 3% above its measured size. */
+const STARTUP_BYTES_MAX = 685_000
+
+/** The address that the stand-in gives every Worker. */
+const ADDRESS = 'https://app.ada.workers.dev'
+
 const folder = mkdtempSync(join(tmpdir(), 'waypost-checkout-'))
 const checkout = join(folder, 'waypost')
 let upload: Upload
 let edge: Miniflare | undefined
 let url: string
-let edgeLog = ''
-/** What `npm run deploy:try` has printed. */
+/** The standard output of `npm run deploy:try`. */
 let report = ''
 
 const port = await freePort()
@@ -67,25 +73,40 @@ async function deployCheckout(): Promise<void> {
 
   await Promise.race([waiting, script])
   upload = api.uploads[0] as Upload
-  await start()
-  await script.finally(() => console.log(report))
+
+  // With `upstream`, the Worker sees the https address that Cloudflare would give it.
+  const resourcePersistencePath = join(folder, 'journey-state')
+  await start({}, { runtime: { port, upstream: ADDRESS, resourcePersistencePath } })
+
+  const { stdout, stderr } = await script
+  console.log(stderr, stdout)
+  expect(stderr).toContain('https://claim.example.test')
 
   expect(api.secrets).toEqual({})
-  expect(api.assets).toContain('/index.html')
+  expect(api.assets).toContain('/_waypost/index.html.txt')
+}
+
+interface StartOptions {
+  /** The source of a module that takes the place of the main module. */
+  readonly wrapper?: string
+  /** Further options for Miniflare. */
+  readonly runtime?: object
 }
 
 /**
- * Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload,
- * and `wrapper` is the source of a module that takes the place of its main module.
+ * Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload.
  */
-async function start(secrets: Record<string, string> = {}, wrapper?: string): Promise<void> {
+async function start(
+  secrets: Record<string, string> = {},
+  { wrapper, runtime }: StartOptions = {},
+): Promise<void> {
   const options = { bindings: { ...secrets }, durableObjects: {} }
   for (const { type, name, text, json, class_name: className = '' } of upload.bindings) {
     if (type === 'durable_object_namespace') {
       const useSQLite = upload.exports?.[className]?.storage === 'sqlite'
       Object.assign(options.durableObjects, { [name]: { className, useSQLite } })
     } else if (type === 'assets') {
-      const directory = join(checkout, 'dist', 'dashboard')
+      const directory = join(checkout, 'dist', 'assets')
       Object.assign(options, {
         assets: { directory, binding: name, routerConfig: { has_user_worker: true } },
       })
@@ -96,7 +117,7 @@ async function start(secrets: Record<string, string> = {}, wrapper?: string): Pr
   }
 
   const modules = upload.modules.map(async (file) => ({
-    type: file.name === upload.main_module ? ('ESModule' as const) : ('Text' as const),
+    type: file.name.endsWith('.js') ? ('ESModule' as const) : ('Text' as const),
     path: join(folder, file.name),
     contents: await file.text(),
   }))
@@ -116,10 +137,7 @@ async function start(secrets: Record<string, string> = {}, wrapper?: string): Pr
       compatibilityFlags: upload.compatibility_flags,
       resourcePersistencePath: join(folder, 'state'),
       cf: false,
-      port,
-      handleStructuredLogs: ({ message }: { message: string }) => {
-        edgeLog += `${message}\n`
-      },
+      ...runtime,
     }),
   )
 
@@ -138,11 +156,34 @@ async function siteId(address: string): Promise<string> {
 /** The hashes are short, so it takes several of them to identify a secret. */
 const secretFingerprint = () => Promise.all(['192.0.2.1', '192.0.2.2', '192.0.2.3'].map(siteId))
 
-beforeAll(deployCheckout, 240_000)
+beforeAll(async () => {
+  await deployCheckout()
+  await start()
+}, 240_000)
 
 afterAll(async () => {
   await edge?.dispose()
   rmSync(folder, { recursive: true, force: true })
+})
+
+it('uploads a small script, and the backend as a module that loads when it is used', () => {
+  expect(Buffer.byteLength(upload.script)).toBeLessThan(STARTUP_BYTES_MAX)
+  expect(upload.modules.map(({ name }) => name)).toEqual(['worker.js', 'LICENSES.txt', 'backend-client.js'])
+  expect(upload.compatibility_flags).toContain('new_module_registry')
+})
+
+it('uploads a source map that leads from the script back to our sources', async () => {
+  const [file] = upload.sourceMaps as [File]
+  const map = new SourceMap(JSON.parse(await file.text()))
+
+  const message = 'no enabled feature has the service'
+  const linesBefore = upload.script.slice(0, upload.script.indexOf(message)).split('\n')
+  const position = [linesBefore.length - 1, linesBefore.at(-1)?.length ?? 0] as const
+  const { originalSource, originalLine } = map.findEntry(...position) as SourceMapping
+
+  const path = 'durable-objects/core/service-object.ts'
+  expect(originalSource).toContain(path)
+  expect(readFileSync(join(root, path), 'utf8').split('\n')[originalLine]).toContain(message)
 })
 
 it('generates one secret for concurrent first requests, and keeps it after a restart', async () => {
@@ -168,13 +209,14 @@ it('deploys to a temporary account despite a login, and passes every step of the
     '[ok] Read the health API',
     '[ok] Clean up',
   ])
-
-  const [deploy, pasteable] = report.split('Checking https://app.ada.workers.dev/')
-  expect(deploy).toContain('https://claim.example.test')
-  expect(pasteable).not.toMatch(/claim\.example|#waypost=/)
+  expect(report).not.toMatch(/claim\.example|#waypost=/)
 })
 
 it('is healthy, serves the dashboard, and keeps administration closed', async () => {
+  const network = await (await fetch(`${url}/network/health`)).json()
+  console.log(JSON.stringify(network))
+  expect(network).toMatchObject({ status: 'healthy', peers: 0 })
+
   expect(await (await fetch(`${url}/health`)).json()).toMatchObject({ status: 'ok' })
   expect(await (await fetch(url)).text()).toContain('<title>')
   expect(await (await fetch(`${url}/network/audit`)).json()).toMatchObject({
@@ -258,7 +300,10 @@ it('fails the journey at the mail step if mailboxes lose what they store', async
         console.log(ctx.id.name, 'has started')
       }
     }`
-  await start({}, wrapper)
+
+  const log: string[] = []
+  const handleStructuredLogs = ({ message }: { message: string }) => log.push(message)
+  await start({}, { wrapper, runtime: { handleStructuredLogs } })
 
   const doctor = promisify(exec)(`npm run doctor -- ${url} --room sleepy`, { cwd: checkout })
   const { code, stdout, stderr } = await doctor.catch((failure) => failure)
@@ -267,5 +312,5 @@ it('fails the journey at the mail step if mailboxes lose what they store', async
   expect(code).toBe(1)
   expect(stderr.match(/The step ".*?" failed/g)).toEqual(['The step "Receive the mail" failed'])
   expect(stdout).toContain('[ok] Clean up')
-  expect(edgeLog.match(/sleepy.* has started/g)).toHaveLength(2)
+  expect(log.filter((line) => /sleepy.* has started/.test(line))).toHaveLength(2)
 })
