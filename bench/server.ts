@@ -5,11 +5,11 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type BuildOptions, build } from 'esbuild'
-import { launchWorker } from '../cli/workerd.ts'
 import { root } from '../scripts/paths.ts'
 import { sourceConfig, workerBundle } from '../scripts/source-edge.ts'
 import { logText } from '../test/support/child-output.ts'
 import { TEST_SECRET } from '../test/support/passes.ts'
+import { launchWorker } from '../test/support/workerd.ts'
 import type { Side } from './benchmark.ts'
 
 export interface Worker {

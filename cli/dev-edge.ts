@@ -1,5 +1,5 @@
-// Starts the edge of `npx waypost dev`. It runs in Miniflare if Cloudflare is to be simulated, in
-// bare workerd if the project has nothing but the edge, and otherwise in wrangler.
+// Starts the edge of `npx waypost dev`. It always runs in Miniflare. We start that ourselves if the
+// project has nothing but the edge, or if Cloudflare is to be simulated. Otherwise wrangler does.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,10 +9,12 @@ import { buildForCloud } from './cloud-build.ts'
 import { CommandError } from './command-error.ts'
 import { startTool } from './dev-tool.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
-import { type LocalEdge, launchPackagedEdge } from './local-edge.ts'
+import { startPackagedEdge } from './local-edge.ts'
+import type { HostOptions, RunningWorker } from './miniflare.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
+import { toolFolder } from './tools.ts'
 import { writeWorker } from './worker-config.ts'
 import { readConfigForGeneratedWorker } from './wrangler-config.ts'
 
@@ -22,6 +24,16 @@ const METERS_EVERY_MS = 10_000
  * Cloudflare can evict a Durable Object from memory at any time, so the simulation does that too.
  */
 const EVICTIONS_PER_SECOND = 0.3
+
+export interface LocalEdge extends RunningWorker {
+  /** Resolves when the edge has ended, for any reason. */
+  readonly ended: Promise<void>
+}
+
+/**
+ * Miniflare restarts a runtime that crashes, so an edge that we start in it never ends by itself.
+ */
+const NEVER = new Promise<void>(() => {})
 
 export interface EdgeMode {
   /** Runs the edge inside a simulation of Cloudflare. */
@@ -36,14 +48,14 @@ export async function startEdge(
   { isCloud }: EdgeMode,
 ): Promise<LocalEdge> {
   if (isCloud) {
-    return startInMiniflare(project, port, site)
+    return startSimulated(project, port, site)
   }
 
-  // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
-  // A wrangler configuration may add others, or even a Worker of the application's own.
+  // Without wrangler the edge starts much sooner, but we know only its own bindings. A wrangler
+  // configuration may add others, or even a Worker of the application's own.
   const hasWranglerConfig = project.wranglerConfigPath !== undefined
   if (!hasWranglerConfig && !project.hasSiteOrFunctions(site)) {
-    return startInWorkerd(project, port)
+    return startPlain(project, port)
   }
 
   const workerFlags = project.hasOwnWorker
@@ -60,28 +72,44 @@ export function throwEdgeStopped(): never {
   )
 }
 
-function startInWorkerd(project: Project, port: number): Promise<LocalEdge> {
-  const wrangler = project.findToolPackage('wrangler')
-
-  // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the
-  // application gains functions.
-  const stateFolder = join(project.ensureWorkFolder('state'), 'v3', 'do')
-  const vars = readDevVars(project.folder)
-  return launchPackagedEdge({ resolveFrom: wrangler, port, stateFolder, name: project.name, vars })
+/**
+ * Miniflare comes with wrangler, which a deploy needs anyway. We do not take it from the
+ * application's wrangler, because another version may have other options.
+ */
+function hostOptions(project: Project): HostOptions {
+  const resolveFrom = project.hasInstalled('miniflare') ? project.folder : toolFolder('wrangler')
+  return { resolveFrom, handlesSignals: true }
 }
 
-async function startInMiniflare(project: Project, port: number, site?: string): Promise<LocalEdge> {
+async function startPlain(project: Project, port: number): Promise<LocalEdge> {
+  const edge = await startPackagedEdge({
+    ...hostOptions(project),
+    name: project.name,
+    port,
+    // This is where `wrangler dev --persist-to` keeps its state, so the data survives when the
+    // application gains functions.
+    stateFolder: join(project.ensureWorkFolder('state'), 'v3'),
+    vars: readDevVars(project.folder),
+  })
+
+  return { ...edge, ended: NEVER }
+}
+
+async function startSimulated(project: Project, port: number, site?: string): Promise<LocalEdge> {
   // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show
   // what a deployment would be billed.
   const { REPORT_EVERY_MS: _, ...devVars } = readDevVars(project.folder)
   const { vars = {} } = await readConfigForGeneratedWorker(project)
-  const { controls, close } = await startMiniflareEdge({
-    ...(project.hasSiteOrFunctions(site) && { build: await buildForCloud(project, site) }),
-    port,
-    stateFolder: project.ensureWorkFolder('state'),
-    vars: { ...(vars as Record<string, string>), ...devVars },
-    cloud: { evictionsPerSecond: EVICTIONS_PER_SECOND },
-  })
+  const { controls, close } = await startMiniflareEdge(
+    {
+      ...(project.hasSiteOrFunctions(site) && { build: await buildForCloud(project, site) }),
+      port,
+      stateFolder: project.ensureWorkFolder('state'),
+      vars: { ...(vars as Record<string, string>), ...devVars },
+      cloud: { evictionsPerSecond: EVICTIONS_PER_SECOND },
+    },
+    hostOptions(project),
+  )
 
   const stopPrinting = printMetersPeriodically(controls)
   const stop = () => {
@@ -89,8 +117,7 @@ async function startInMiniflare(project: Project, port: number, site?: string): 
     return close()
   }
 
-  // Miniflare restarts workerd if it crashes, so this edge never ends by itself.
-  return { port, ended: new Promise(() => {}), stop }
+  return { port, ended: NEVER, stop }
 }
 
 /**

@@ -2,11 +2,10 @@
 // three ways. `chooseMode` picks among them.
 
 import { CommandError } from './command-error.ts'
-import { startEdge, throwEdgeStopped } from './dev-edge.ts'
+import { type LocalEdge, startEdge, throwEdgeStopped } from './dev-edge.ts'
 import { servePage } from './dev-page.ts'
 import { startTool } from './dev-tool.ts'
 import { DEV_VARS, ensureDevVars } from './dev-vars.ts'
-import type { LocalEdge } from './local-edge.ts'
 import { say } from './output.ts'
 import { addDashboardToOwnWorker } from './own-worker-dashboard.ts'
 import { choosePort } from './ports.ts'

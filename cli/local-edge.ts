@@ -3,8 +3,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClassConfig } from './edge-classes.ts'
+import { type HostOptions, type RunningWorker, startMiniflare } from './miniflare.ts'
 import { WAYPOST_FOLDER } from './tools.ts'
-import { launchWorker, type Workerd, type WorkerOptions } from './workerd.ts'
 
 export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
@@ -27,35 +27,29 @@ export interface EdgeConfig extends ClassConfig {
 export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
-export interface LocalEdgeOptions
-  extends Pick<WorkerOptions, 'resolveFrom' | 'port' | 'stateFolder'> {
+export interface LocalEdgeOptions extends HostOptions {
   /** The Worker's name, under which its objects are stored. */
   readonly name: string
+  readonly port: number
+  readonly stateFolder: string
   /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
 }
 
-export interface LocalEdge extends Pick<Workerd, 'ended' | 'stop'> {
-  readonly port: number
-}
-
-export async function launchPackagedEdge({
+export function startPackagedEdge({
   name,
   vars,
   ...options
-}: LocalEdgeOptions): Promise<LocalEdge> {
+}: LocalEdgeOptions): Promise<RunningWorker> {
   const read = (file: string) => readFileSync(join(BUILT_EDGE, file), 'utf8')
   const scripts = readdirSync(BUILT_EDGE).filter((file) => file.endsWith('.js'))
   const modules = Object.fromEntries(scripts.map((file) => [file, read(file)]))
 
   const defaults = edgeConfig()
-  const { listening, ended, stop } = launchWorker({
+  return startMiniflare({
     ...options,
     config: { ...defaults, name, vars: { ...defaults.vars, ...vars } },
     assetsFolder: BUILT_ASSETS,
     modules,
   })
-
-  const { port } = await listening
-  return { port, ended, stop }
 }

@@ -2,15 +2,12 @@
 // behind the gateway that assigns IP addresses to clients. `waypost/test` and `waypost dev --cloud`
 // use it.
 
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import type { Controls } from '../protocol/testing/controls.ts'
-import { CommandError } from './command-error.ts'
+import { CONTROL_PATH, type Controls } from '../protocol/testing/controls.ts'
+import { mainModule, packagedBuild } from './edge-build.ts'
 import { Gateway } from './gateway.ts'
 import type { LaunchOptions } from './launch-options.ts'
-import { toMiniflareOptions } from './miniflare-options.ts'
+import { type HostOptions, type MiniflareSetup, startMiniflare } from './miniflare.ts'
 import { PlatformClient } from './platform-client.ts'
-import { WAYPOST_FOLDER } from './tools.ts'
 
 export interface MiniflareEdge {
   readonly gateway: Gateway
@@ -18,15 +15,16 @@ export interface MiniflareEdge {
   close(): Promise<void>
 }
 
-export async function startMiniflareEdge(options: LaunchOptions): Promise<MiniflareEdge> {
-  const { Miniflare } = await importMiniflare()
-  const miniflare = new Miniflare(toMiniflareOptions(options))
+export async function startMiniflareEdge(
+  options: LaunchOptions,
+  host: HostOptions = {},
+): Promise<MiniflareEdge> {
+  const worker = await startMiniflare({ ...host, ...simulatedWorker(options) })
 
   try {
-    const origin = await miniflare.unsafeGetDirectURL('edge')
-    const platformClient = new PlatformClient(origin)
+    const platformClient = new PlatformClient(new URL(`http://127.0.0.1:${worker.port}`))
     const gateway = new Gateway({
-      edgePort: Number(origin.port),
+      edgePort: worker.port,
       assignsAddresses: Boolean(options.cloud),
       onPing: (socketId, text) => platformClient.countPing(socketId, text),
     })
@@ -43,30 +41,38 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
 
       platformClient.close()
       gateway.close()
-      await miniflare.dispose()
+      await worker.stop()
     }
 
     return { gateway, controls: platformClient.controls(), close }
   } catch (error) {
-    await miniflare.dispose()
+    await worker.stop()
     throw error
   }
 }
 
-async function importMiniflare(): Promise<typeof import('miniflare')> {
-  try {
-    return await import('miniflare')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') {
-      throw error
-    }
+function simulatedWorker(options: LaunchOptions): MiniflareSetup {
+  const { build = packagedBuild(), cloud, vars, stateFolder, onLog, onTail } = options
+  const { config, assetsFolder } = build
 
-    const manifest = readFileSync(join(WAYPOST_FOLDER, 'package.json'), 'utf8')
-    const { peerDependencies } = JSON.parse(manifest)
-    const command = `npm install --save-dev --save-exact miniflare@${peerDependencies.miniflare}`
-    throw new CommandError(
-      'This edge runs in `miniflare`, which is not installed.',
-      `Run \`${command}\`.`,
-    )
+  const tailOthers = (event: Readonly<Record<string, unknown>>) => {
+    const isOurOwnRequest = JSON.stringify(event).includes(CONTROL_PATH)
+    if (!isOurOwnRequest) {
+      onTail?.(event)
+    }
+  }
+
+  return {
+    config: {
+      ...config,
+      name: 'edge',
+      compatibility_flags: [...config.compatibility_flags, 'unsafe_module'],
+      vars: { ...config.vars, ...vars },
+    },
+    modules: { 'worker.js': mainModule(build, cloud), 'platform.js': build.platformSource },
+    stateFolder,
+    assetsFolder,
+    onLog,
+    onTail: onTail && tailOthers,
   }
 }

@@ -1,6 +1,6 @@
 // Tells a long-running command when to shut down.
 
-const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+export const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 interface StopOptions {
   /** Without this, a second signal of the same kind ends the process at once. */

@@ -1,28 +1,23 @@
-// Runs a Worker directly in the workerd binary that comes with wrangler. Miniflare could do this
-// too, but just importing it takes twice as long as this entire startup.
+// Runs the workerd binary that comes with wrangler, for `npx waypost serve`. Local development uses
+// miniflare.ts instead.
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { CommandError } from './command-error.ts'
-import { listSockets, type WorkerSetup, workerdConfig } from './workerd-config.ts'
 
 /** workerd normally listens within seconds, even if it bundles the Worker and joins a cluster. */
 const START_TIMEOUT_MS = 60_000
 
-interface ProcessOptions {
+export interface ProcessOptions {
   /** A folder from which workerd can be imported, such as that of wrangler. */
   readonly resolveFrom: string
   readonly env?: NodeJS.ProcessEnv
   /** Receives workerd's output, which otherwise goes to the terminal. */
   readonly onLog?: (text: string) => void
 }
-
-export interface WorkerOptions extends WorkerSetup, ProcessOptions {}
 
 export interface Workerd {
   readonly child: ChildProcess
@@ -35,48 +30,6 @@ export interface Workerd {
   readonly ended: Promise<void>
   /** Kills workerd. With `graceMs`, it first gets SIGTERM and that much time to exit by itself. */
   stop(graceMs?: number): Promise<void>
-}
-
-/** Starts a bundled Worker. Wait for `listening` before you send requests to it. */
-export function launchWorker(options: WorkerOptions): Workerd {
-  mkdirSync(options.stateFolder, { recursive: true })
-
-  // The configuration contains secrets, so it is deleted as soon as workerd has read it.
-  const folder = mkdtempSync(join(tmpdir(), 'waypost-'))
-  const removeFolder = () => {
-    process.off('exit', removeFolder)
-    rmSync(folder, { recursive: true, force: true, maxRetries: 3 })
-  }
-
-  try {
-    const workerd = launchFrom(folder, options)
-
-    // Windows may refuse to delete files that a running process has mapped.
-    const filesReleased: Promise<unknown> =
-      process.platform === 'win32' ? workerd.ended : workerd.listening
-    void filesReleased.then(removeFolder, removeFolder)
-
-    // If we exit first, this runs after the listener with which `spawnWorkerd` kills workerd.
-    process.once('exit', removeFolder)
-
-    return workerd
-  } catch (error) {
-    removeFolder()
-    throw error
-  }
-}
-
-/** Writes the modules and the configuration to a folder, and starts workerd with them. */
-function launchFrom(folder: string, options: WorkerOptions): Workerd {
-  for (const [name, source] of Object.entries(options.modules)) {
-    writeFileSync(join(folder, name), source)
-  }
-
-  const sockets = listSockets(options)
-  const configFile = join(folder, 'config.capnp')
-  writeFileSync(configFile, workerdConfig(options, sockets), { mode: 0o600 })
-
-  return spawnWorkerd([configFile], options, sockets.length)
 }
 
 /** Runs `workerd serve` with a configuration whose main socket is named `http`. */

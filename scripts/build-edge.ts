@@ -3,8 +3,8 @@
 //
 // The repository's export lists include every feature and class. An application should get only the
 // default features from the main entry point, and each optional feature from a separate entry
-// point. The build therefore splits the lists of features by the folder that each line exports from,
-// and gives each part the classes that its feature declares.
+// point. The build therefore splits the lists of features by the folder that each line exports
+// from, and gives each part the classes that its feature declares.
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -32,7 +32,9 @@ const { durable_objects, exports, observability, vars } = unstable_readConfig({
 })
 const BINDINGS: readonly { name: string; class_name: string }[] = durable_objects.bindings
 
-/** The classes that each optional feature needs. The compatibility servers all need the same one. */
+/**
+ * The classes that each optional feature needs. The compatibility servers all need the same one.
+ */
 const OPTIONAL_CLASSES = Object.fromEntries(
   OPTIONAL.map((name) => {
     const feature = Object.values(features).find((each) => each.name === name)

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { BuildOptions } from 'esbuild'
 import { parse } from 'smol-toml'
 import { LAZY_MODULES_FLAG } from '../cli/local-edge.ts'
-import type { WorkerConfig } from '../cli/workerd-config.ts'
+import type { WorkerConfig } from '../cli/miniflare.ts'
 import { root } from './paths.ts'
 
 export interface SourceConfig extends WorkerConfig {

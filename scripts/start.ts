@@ -1,4 +1,4 @@
-// `npm start` runs the whole edge from its sources, with the launcher of `waypost dev` and with
+// `npm start` runs the whole edge from its sources, in Miniflare and with
 // state that persists between runs. It prints the address once /health responds, and restarts the
 // edge when a source file or a setting changes. The same address serves the examples and the
 // documentation, which start/page-server.ts builds on their first visit.
@@ -8,10 +8,9 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { build } from 'esbuild'
 import { DEV_VARS, ensureDevVars, readDevVars } from '../cli/dev-vars.ts'
+import { type Modules, type RunningWorker, startMiniflare } from '../cli/miniflare.ts'
 import { choosePort, parsePort } from '../cli/ports.ts'
 import { stopSignal } from '../cli/stop-signal.ts'
-import { launchWorker, type Workerd } from '../cli/workerd.ts'
-import type { Modules } from '../cli/workerd-config.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
 import { dist, root } from './paths.ts'
 import { sourceConfig, workerBundle } from './source-edge.ts'
@@ -24,7 +23,8 @@ const HEALTH_TIMEOUT_MS = 30_000
 const CHANGE_DELAY_MS = 100
 
 const STATE_FOLDER = '.wrangler/state'
-const ASSETS_FOLDER = join(dist, 'start')
+const ASSETS_FOLDER = join(dist, 'start', 'assets')
+const PAGES_FOLDER = join(dist, 'start', 'pages')
 const SOURCE_FOLDERS = ['client', 'dashboard', 'durable-objects', 'protocol', 'workers']
 const SOURCE_FILE = /\.(css|html|js|json|sql|svg|tsx?)$/
 const SETTINGS_FILES = ['wrangler.toml', DEV_VARS]
@@ -101,40 +101,20 @@ async function startEdge(): Promise<void> {
   ensureDevVars(root)
   const vars = { ...config.vars, ...readDevVars(root), FEATURES: '*', NETWORKS: '*' }
 
-  await stopEdge()
-  const workerd = launchWorker({
-    resolveFrom: root,
+  await running?.stop()
+  running = undefined
+
+  running = await startMiniflare({
     config: { ...config, vars: { ...vars, PAGE_SERVER: pageServer } },
     modules,
     assetsFolder: ASSETS_FOLDER,
     port,
-    // `wrangler dev` keeps its objects in the same place.
-    stateFolder: join(root, STATE_FOLDER, 'v3', 'do'),
-  })
-
-  running = workerd
-  await workerd.listening
-
-  void workerd.ended.then(() => {
-    const { exitCode, signalCode } = workerd.child
-
-    // A terminal sends Ctrl-C to workerd too, which may end before our own handler has run.
-    if (signalCode === 'SIGINT') {
-      exit()
-    }
-
-    if (running === workerd) {
-      fail(`The local edge ended unexpectedly (${signalCode ?? `exit code ${exitCode}`})`)
-    }
+    // `wrangler dev` keeps its state in the same place.
+    stateFolder: join(root, STATE_FOLDER, 'v3'),
+    handlesSignals: true,
   })
 
   await checkHealth()
-}
-
-async function stopEdge(): Promise<void> {
-  const workerd = running
-  running = undefined
-  await workerd?.stop()
 }
 
 async function checkHealth(): Promise<void> {
@@ -208,18 +188,14 @@ function watchSources(onChange: () => void): readonly FSWatcher[] {
   ]
 }
 
-/** The launcher kills workerd when this process exits, even in the middle of a start. */
-function exit(): never {
-  process.exit(0)
-}
-
 const port = await findPort()
 const address = `http://localhost:${port}`
-const pageServer = await startPageServer(ASSETS_FOLDER)
+const pageServer = await startPageServer(PAGES_FOLDER)
 const starts = new SerialQueue()
-let running: Workerd | undefined
+let running: RunningWorker | undefined
 
-void stopSignal({ ignoresRepeats: true }).then(() => exit())
+// Miniflare kills its runtime when this process exits, even in the middle of a start.
+void stopSignal({ ignoresRepeats: true }).then(() => process.exit(0))
 
 process.stdout.write('Starting Waypost …\n')
 // Create the file before we watch it, or its creation would cause a restart.

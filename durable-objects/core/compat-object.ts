@@ -66,7 +66,6 @@ export class CompatObject extends SocketObject<SocketSettings> {
 
 /** Each alarm is billed, so that of a disabled server is postponed for this long. */
 const DISABLED_ALARM_MS = 7 * DAY_MS
-const CLOSE_GOING_AWAY = 1001
 
 /**
  * Stands in for a server that has been disabled while another one keeps the class in use. It closes
@@ -83,7 +82,7 @@ class DisabledServer extends CompatServer {
   }
 
   webSocketMessage(socket: WebSocket): void {
-    this.sockets.handleClose(socket, CLOSE_GOING_AWAY, 'this feature has been disabled')
+    this.sockets.close(socket, 'edge-changed')
   }
 
   override alarm(): Promise<void> {

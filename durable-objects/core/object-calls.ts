@@ -6,7 +6,11 @@
 // after a failure, and that a call must not be repeated if its error has `overloaded` set
 // (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
 
-import { COMPAT_BINDING, compatObjectName, parseCompatObjectName } from '../../protocol/core/edge/compat/object-name.ts'
+import {
+  COMPAT_BINDING,
+  compatObjectName,
+  parseCompatObjectName,
+} from '../../protocol/core/edge/compat/object-name.ts'
 import type { ServiceStub } from '../../protocol/core/edge/service-object.ts'
 
 /**
@@ -59,8 +63,8 @@ export interface ShardBindings {
 }
 
 /**
- * Lets one shard of a `CompatServer` call the others of its network. A shard's object is named after
- * its index.
+ * Lets one shard of a `CompatServer` call the others of its network. A shard's object is named
+ * after its index.
  */
 export class Shards<Shard extends object> {
   /** The index of the calling shard. */
@@ -79,7 +83,10 @@ export class Shards<Shard extends object> {
     this.#others = new OrderedCalls((index) => {
       const stub = env[COMPAT_BINDING].getByName(compatObjectName({ ...address, name: `${index}` }))
       return new Proxy({} as Shard, {
-        get: (_, method: string) => (...args: readonly unknown[]) => stub.run(method, args),
+        get:
+          (_, method: string) =>
+          (...args: readonly unknown[]) =>
+            stub.run(method, args),
       })
     })
     this.#self = self

@@ -8,13 +8,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newSecret } from '../../cli/dev-vars.ts'
-import { type LocalEdge, launchPackagedEdge } from '../../cli/local-edge.ts'
+import { startPackagedEdge } from '../../cli/local-edge.ts'
+import type { RunningWorker } from '../../cli/miniflare.ts'
 import { type ConnectionSettings, configure } from '../../client/connections/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { openTopic, type Topic } from '../../client/topics/index.ts'
 import type { Tier, TourPeer } from '../../dashboard/tour/state.ts'
-import { root } from '../paths.ts'
 import { DEADLINE_MS } from './narrator.ts'
 
 /** Options for calls whose default timeout of 30 s may be too short on a busy machine. */
@@ -72,7 +72,7 @@ export class Network {
   readonly #passSecret = newSecret()
   readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-demo-'))
   readonly #clients: Waypost[] = []
-  #edge: LocalEdge | undefined
+  #edge: RunningWorker | undefined
   #talking: NodeJS.Timeout | undefined
 
   constructor(port: number) {
@@ -101,8 +101,8 @@ export class Network {
       ICE_SERVERS: '[]',
     }
 
-    this.#edge = await launchPackagedEdge({
-      resolveFrom: root,
+    this.#edge = await startPackagedEdge({
+      handlesSignals: true,
       port: this.port,
       stateFolder,
       name: 'demo',

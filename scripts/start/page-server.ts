@@ -1,21 +1,20 @@
 // Answers the requests below /docs and /examples, which the Worker of `npm start` passes on.
 //
 // Building everything would delay the start, so each part is built on its first visit, behind a
-// progress page. A built part is served from the Worker's static assets. It is built again when
-// one of its pages is loaded after its sources have changed.
+// progress page. It is built again when one of its pages is loaded after its sources have changed.
+// We serve the built files ourselves, because Miniflare finds only assets that exist at its start.
 
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { extname, join } from 'node:path'
+import { extname, join, normalize } from 'node:path'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { root } from '../paths.ts'
 import { type Example, GALLERY } from './examples.ts'
 import { Job, type JobCommand } from './job.ts'
 import { failurePage, galleryPage, progressPage } from './pages.ts'
-import { SERVE_FROM_ASSETS } from './worker.ts'
 
 /** The documentation, or one example. */
 interface Part {
@@ -36,9 +35,24 @@ interface Reply {
 /** This file marks a complete build, and holds the version of its sources. */
 const BUILD_MARKER = '.built'
 
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
+  '.css': 'text/css; charset=utf-8',
+  '.gif': 'image/gif',
+  '.html': 'text/html; charset=utf-8',
+  '.js': 'text/javascript; charset=utf-8',
+  '.json': 'application/json',
+  '.md': 'text/plain; charset=utf-8',
+  '.png': 'image/png',
+  '.svg': 'image/svg+xml',
+  '.txt': 'text/plain; charset=utf-8',
+  '.wasm': 'application/wasm',
+  '.webp': 'image/webp',
+  '.woff2': 'font/woff2',
+}
+
 /** Starts the server on a free loopback port, and resolves to its origin. */
-export async function startPageServer(assetsFolder: string): Promise<string> {
-  const site = new Site(assetsFolder)
+export async function startPageServer(folder: string): Promise<string> {
+  const site = new Site(folder)
 
   const server = createServer(({ method = 'GET', url = '/' }, response) => {
     try {
@@ -80,7 +94,7 @@ class Site {
     const part = this.#parts.find((each) => `${path}/`.startsWith(each.path))
     const isPage = ['', '.html', '.md', '.txt'].includes(extname(path))
     if (part === undefined || !isPage) {
-      return { status: SERVE_FROM_ASSETS }
+      return this.#readFile(path)
     }
 
     // The failure page has a button that posts to its own address.
@@ -92,12 +106,12 @@ class Site {
       return redirect(path)
     }
 
-    return this.#visit(part)
+    return this.#visit(part, path)
   }
 
-  #visit(part: Part): Reply {
+  #visit(part: Part, path: string): Reply {
     if (!this.#jobs.has(part) && this.#isUpToDate(part)) {
-      return { status: SERVE_FROM_ASSETS }
+      return this.#readFile(path)
     }
 
     const job = this.#jobs.get(part) ?? this.#startJob(part)
@@ -109,6 +123,27 @@ class Site {
       default:
         return htmlReply(202, progressPage(part.title, job))
     }
+  }
+
+  /** Serves a built file. As at Cloudflare, a page's address may leave out `.html`. */
+  #readFile(path: string): Reply {
+    // Normalizing an absolute path removes every `..`, so the result stays inside our folder.
+    const base = join(this.#folder, normalize(decodeURIComponent(path)))
+    const index = join(base, 'index.html')
+    const isFile = (name: string) => existsSync(name) && statSync(name).isFile()
+
+    const file = [base, `${base}.html`, index].find(isFile)
+    if (file === undefined) {
+      return { status: 404, body: 'Not found' }
+    }
+
+    // The relative URLs of an index page need the trailing slash.
+    if (file === index && !path.endsWith('/')) {
+      return redirect(`${path}/`)
+    }
+
+    const type = CONTENT_TYPES[extname(file)] ?? 'application/octet-stream'
+    return { status: 200, headers: { 'Content-Type': type }, body: readFileSync(file) }
   }
 
   #startJob(part: Part): Job {

@@ -25,9 +25,9 @@ import {
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
+import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
-import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
 import { CompatServer } from '../../core/compat-server.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
@@ -128,10 +128,7 @@ export class PeerjsShard extends CompatServer<Bindings> {
     })
   }
 
-  webSocketMessage(
-    socket: WebSocket,
-    data: string | ArrayBuffer,
-  ): Promise<void> | undefined {
+  webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
     this.#expireOverdueOffers()
 
     const fields = this.sockets.readJson(socket, data)

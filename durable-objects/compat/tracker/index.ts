@@ -100,10 +100,7 @@ export class Tracker extends CompatServer<Bindings> {
     })
   }
 
-  webSocketMessage(
-    socket: WebSocket,
-    data: string | ArrayBuffer,
-  ): Promise<void> | undefined {
+  webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
     const state = this.sockets.getData(socket)
     if (fields === undefined || state === undefined) {

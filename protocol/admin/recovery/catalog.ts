@@ -1,5 +1,6 @@
 // Says which Durable Objects a backup covers. The *catalog* is the service that lists the objects
-// that have data, and a *store* is a class of objects, one service, or one server for another library.
+// that have data, and a *store* is a class of objects, one service, or one server for another
+// library.
 
 import { DAY_MS } from '../../core/base/units.ts'
 import { COMPAT_BINDING, parseCompatObjectName } from '../../core/edge/compat/object-name.ts'
@@ -7,8 +8,8 @@ import { parseServiceObjectName } from '../../core/edge/service-object.ts'
 
 /**
  * The stores that are included in backups. Durable Object classes are listed by binding, and
- * services and compatibility servers by name. A test fails if a store is neither listed here nor left out on purpose. The
- * audit log must never be listed, because a restore could then erase it.
+ * services and compatibility servers by name. A test fails if a store is neither listed here nor
+ * left out on purpose. The audit log must never be listed, because a restore could then erase it.
  */
 export const BACKED_UP_STORES: readonly string[] = [
   'AGREEMENT_LOGS',

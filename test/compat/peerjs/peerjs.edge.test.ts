@@ -20,7 +20,9 @@ import { freezeClock } from '../../support/frozen-clock.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
-const { COMPAT_OBJECTS } = env as unknown as { COMPAT_OBJECTS: DurableObjectNamespace<CompatObject> }
+const { COMPAT_OBJECTS } = env as unknown as {
+  COMPAT_OBJECTS: DurableObjectNamespace<CompatObject>
+}
 const shardOf = (id: string) => COMPAT_OBJECTS.getByName(`default/peerjs/${peerjsShardIndex(id)}`)
 const offer = (dst: string) => ({ type: 'OFFER', dst, payload: { connectionId: 'c' } })
 const open = (id: string, token = 'secret', key = 'peerjs') =>

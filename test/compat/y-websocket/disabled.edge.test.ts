@@ -26,7 +26,7 @@ it('closes a leftover socket, and keeps the data and the alarm', async () => {
   await evictDurableObject(object)
 
   socket.send(AWARENESS_QUERY)
-  expect((await closed).reason).toBe('this feature has been disabled')
+  expect((await closed).reason).toBe('edge-changed')
 
   expect(await runDurableObjectAlarm(object)).toBe(true)
   await runInDurableObject(object, async (_, { storage }) => {

@@ -3,9 +3,9 @@
 export {
   AgreementLog,
   BackendMember,
+  CompatObject,
   DhtShard,
   DocumentLog,
-  CompatObject,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,

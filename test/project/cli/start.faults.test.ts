@@ -1,6 +1,6 @@
 // Runs the script of `npm start` in a copy of the sources, which the test edits.
 
-import { readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { EXAMPLES } from '../../../cli/examples.ts'
@@ -12,10 +12,15 @@ function save(path: string, text: string): void {
   renameSync(`${path}~`, path)
 }
 
-it('serves the dashboard, survives a broken edit, applies the next one, and stops on a signal', async () => {
+it('serves the dashboard, survives a broken edit, applies the next one, keeps its data, and stops on a signal', async () => {
   const { folder, url, child, exitCode, output } = await startCopy()
   await expect.poll(output).toContain(`Waypost is running at ${url}`)
   expect(await (await fetch(url)).text()).toContain('<title>')
+
+  // The state is where `wrangler dev` looks for it.
+  const objects = join(folder, '.wrangler/state/v3/do/waypost-ServiceObject')
+  const stored = readdirSync(objects).filter((name) => name.endsWith('.sqlite'))
+  expect(stored).not.toEqual([])
 
   const path = join(folder, 'workers', 'features.ts')
   const source = readFileSync(path, 'utf8')
@@ -26,6 +31,7 @@ it('serves the dashboard, survives a broken edit, applies the next one, and stop
   save(path, `${source}\nconsole.log('the edited Worker runs')`)
   await expect.poll(output).toContain('Restarted with your changes')
   expect(output()).toContain('the edited Worker runs')
+  expect(readdirSync(objects)).toEqual(expect.arrayContaining(stored))
 
   child.kill('SIGTERM')
   expect(await exitCode).toBe(0)
@@ -47,6 +53,10 @@ it('builds an example on its first visit and after an edit, and can retry a fail
 
   expect(await readChat()).toContain('Preparing the chat example')
   await expect.poll(readChat).toContain('<title>Chat</title>')
+
+  const [script = ''] = /\/examples\/chat\/[^"]+\.js/.exec(await readChat()) ?? []
+  expect((await fetch(url + script)).headers.get('Content-Type')).toContain('text/javascript')
+  expect((await fetch(`${url}/examples/..%2f..%2f..%2f..%2fpackage.json`)).status).toBe(404)
 
   const path = join(folder, 'examples', 'chat', 'main.ts')
   const source = readFileSync(path, 'utf8')

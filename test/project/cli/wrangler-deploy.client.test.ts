@@ -122,7 +122,11 @@ afterAll(async () => {
 
 it('uploads a small script, and the backend as a module that loads when it is used', () => {
   expect(Buffer.byteLength(upload.script)).toBeLessThan(STARTUP_BYTES_MAX)
-  expect(upload.modules.map(({ name }) => name)).toEqual(['worker.js', 'LICENSES.txt', 'backend-client.js'])
+  expect(upload.modules.map(({ name }) => name)).toEqual([
+    'worker.js',
+    'LICENSES.txt',
+    'backend-client.js',
+  ])
   expect(upload.compatibility_flags).toContain('new_module_registry')
 })
 

@@ -132,7 +132,8 @@ describe('the package', () => {
         .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
     )
 
-    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual(
+    // Miniflare is not imported, but required from a folder that the command chooses.
+    expect([...new Set(foreign.map(({ name }) => name)), 'miniflare'].sort()).toEqual(
       [...DEPENDENCIES, ...PEERS].sort(),
     )
     expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')

@@ -7,10 +7,10 @@ allowLimitOverrides()
 export {
   AgreementLog,
   BackendMember,
+  CompatObject,
   DhtShard,
   DocumentLog,
   default,
-  CompatObject,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,

@@ -4,8 +4,8 @@ import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import {
-  COMPAT_QUERY,
   COMPAT_CLASSES,
+  COMPAT_QUERY,
   forwardCompatSocket,
 } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'

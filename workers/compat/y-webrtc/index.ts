@@ -2,8 +2,8 @@
 
 import type { EdgeFeature } from '../../core/feature.ts'
 import {
-  COMPAT_QUERY,
   COMPAT_CLASSES,
+  COMPAT_QUERY,
   forwardCompatSocket,
 } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'

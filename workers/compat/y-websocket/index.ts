@@ -2,8 +2,8 @@
 
 import type { EdgeFeature } from '../../core/feature.ts'
 import {
-  COMPAT_QUERY,
   COMPAT_CLASSES,
+  COMPAT_QUERY,
   forwardCompatSocket,
 } from '../../core/routes/compat-socket.ts'
 import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
@@ -20,8 +20,7 @@ export const yWebsocket: EdgeFeature = {
       query: COMPAT_QUERY,
       ...SOCKET_ROUTE_DEFAULTS,
       refusalStyle: 'close',
-      handler: (c) =>
-        forwardCompatSocket(c, 'y-websocket', c.req.param('room') ?? ''),
+      handler: (c) => forwardCompatSocket(c, 'y-websocket', c.req.param('room') ?? ''),
     },
   },
 }

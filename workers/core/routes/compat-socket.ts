@@ -23,8 +23,8 @@ export const COMPAT_QUERY = {
 }
 
 /**
- * Hands a third-party client's socket to the object of `server` called `name` in its network. The client's
- * query is removed, because it contains the token.
+ * Hands a third-party client's socket to the object of `server` called `name` in its network. The
+ * client's query is removed, because it contains the token.
  */
 export async function forwardCompatSocket(
   c: EdgeContext,

@@ -1,22 +1,7 @@
 // Generates the configuration with which workerd.ts runs a bundled Worker on this machine.
 
 import { networkInterfaces } from 'node:os'
-
-/** The keys of a wrangler configuration that a local Worker needs. */
-export interface WorkerConfig {
-  /** Objects are stored under this name, as wrangler does it, so that both can use one folder. */
-  readonly name: string
-  readonly compatibility_date: string
-  readonly compatibility_flags: readonly string[]
-  readonly durable_objects: {
-    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
-  }
-  /** Settings and secrets. Values other than strings reach the Worker as JSON text. */
-  readonly vars: Readonly<Record<string, unknown>>
-}
-
-/** The source of each ES module, by file name. `worker.js` is the entry point. */
-export type Modules = Readonly<Record<string, string>>
+import type { Modules, WorkerConfig } from '../../cli/miniflare.ts'
 
 /** What to run, and where it listens and stores its data. */
 export interface WorkerSetup {
