@@ -90,7 +90,7 @@ const INTEGRATION = [
   'dag/dag.client',
 
   // The way from a clone or the package to a running app.
-  'project/cli/{start.faults,wrangler-deploy.client,wrangler-dev.client}',
+  'project/cli/{doctor.client,start.faults,wrangler-deploy.client,wrangler-dev.client}',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 

@@ -2,8 +2,9 @@
 // between Cloudflare and a local workerd: hibernation and storage.
 //
 // It joins a room, and stores a mail, a document and a DHT record. It then stays silent until the
-// edge's objects can hibernate, which erases their memory. Afterwards it sends a message in the
-// room, and reads everything back with clients that have no copy, while the writers are offline.
+// edge's objects can hibernate, which erases their memory. Afterwards a second peer joins the room
+// and sends a message. Clients that have no copy read everything back, while the writers are
+// offline.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,7 +15,7 @@ import { type CheckState, type Finding, outcomes } from '../../client/core/docto
 import { outOfQuota, request } from '../../client/core/doctor/request.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { connect, type Room, type Waypost } from '../../client/index.ts'
+import { connect, type Waypost } from '../../client/index.ts'
 import { type MailStatus, mail } from '../../client/mail/index.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { duration, milliseconds } from '../../protocol/core/base/format.ts'
@@ -116,19 +117,19 @@ export async function* runJourney(
 class Journey {
   readonly #platform: Platform
   readonly #isOpen: boolean
-  readonly #options: JourneyOptions
+  readonly #silenceMs: number
   /** True if we were given a token, which may belong to a real user and lack some rights. */
   readonly #hasUsersToken: boolean
   /** What we store, and expect to read back. */
   readonly #content = crypto.randomUUID()
+  readonly #roomName: string
   /** Holds the persistent identities. */
   readonly #directory = mkdtempSync(join(tmpdir(), 'waypost-doctor-'))
 
   /** The clients of the current step, which are closed when it ends. */
   #stepClients: Waypost[] = []
-  /** These stay connected from the first step to the last. */
-  #roomClients: Waypost[] = []
-  #meeting: { readonly room: Room; readonly peer: string } | undefined
+  /** The client that stays in the room during the silence. */
+  #resident: Waypost | undefined
   #hasLostRoom = false
   #hasDocument = false
   #inviteUrl = ''
@@ -137,7 +138,8 @@ class Journey {
   constructor(platform: Platform, isOpen: boolean, options: JourneyOptions) {
     this.#platform = platform
     this.#isOpen = isOpen
-    this.#options = options
+    this.#silenceMs = options.silenceMs ?? SILENCE_MS
+    this.#roomName = options.room ?? crypto.randomUUID()
     this.#hasUsersToken = !isOpen && Boolean(process.env.WAYPOST_TOKEN)
     process.once('SIGINT', this.#interrupt)
   }
@@ -171,23 +173,20 @@ class Journey {
 
   // ---- before the silence
 
+  /**
+   * Only one client joins for now. A room with more members never hibernates, because they keep
+   * asking it to look for those that are gone (protocol/core/room/client/sweeps.ts).
+   */
   async joinRoom(): Promise<Result> {
-    const { room: name = crypto.randomUUID() } = this.#options
-    const [sender, receiver] = [await this.#connect(), await this.#connect()]
+    const resident = await this.#connect()
+    const room = await resident.join(this.#roomName, LIMITS)
+    room.channel(NAME).on('message', (message) => message)
+    room.on('change', () => {
+      this.#hasLostRoom ||= room.state !== 'connected'
+    })
 
-    // The sender joins last, so that its list of peers contains the receiver.
-    const rooms = [await receiver.join(name, LIMITS), await sender.join(name, LIMITS)] as const
-    for (const room of rooms) {
-      room.on('change', () => {
-        this.#hasLostRoom ||= room.state !== 'connected'
-      })
-    }
-
-    rooms[0].channel(NAME).on('message', (message) => message)
-    this.#meeting = { room: rooms[1], peer: receiver.id }
-    this.#roomClients = this.#stepClients.splice(0)
-
-    return { what: 'Two clients have joined.' }
+    this.#resident = this.#stepClients.pop()
+    return { what: 'One client has joined, and stays there.' }
   }
 
   async sendMail(): Promise<Result> {
@@ -204,9 +203,10 @@ class Journey {
 
   async saveDocument(): Promise<Result> {
     const document = await this.#openOwnDocument()
+    this.#hasDocument = true
+
     document.doc.getText().insert(0, this.#content)
     await document.sync(LIMITS)
-    this.#hasDocument = true
     this.#inviteUrl = await document.members.invite('read', LIMITS)
 
     return { what: 'The edge has accepted an edit and an invitation.' }
@@ -231,25 +231,29 @@ class Journey {
   }
 
   async staySilent(): Promise<Result> {
-    await sleep(this.#options.silenceMs ?? SILENCE_MS)
+    await sleep(this.#silenceMs)
     return { what: 'Idle objects hibernate after ten seconds.' }
   }
 
   // ---- after the silence
 
   async sendMessage(): Promise<Result> {
-    const { room, peer } = this.#meeting as { room: Room; peer: string }
-    this.#requireContent(await room.channel(NAME).request(this.#content, { ...LIMITS, to: peer }))
+    const resident = this.#resident as Waypost
+    this.#stepClients.push(resident)
+
+    const room = await (await this.#connect()).join(this.#roomName, LIMITS)
+    const reply = await room.channel(NAME).request(this.#content, { ...LIMITS, to: resident.id })
+    this.#requireContent(reply)
 
     if (this.#hasLostRoom) {
       return {
         state: 'warn',
-        what: 'It arrived, but a client had lost its connection to the room in the meantime.',
+        what: 'It arrived, but the first client had lost its connection in the meantime.',
         advice: 'If that happens again, a proxy may be closing idle sockets.',
       }
     }
 
-    return { what: 'It went through the room and back, on the same sockets.' }
+    return { what: 'A second client has reached the first, whose socket has stayed open.' }
   }
 
   async receiveMail(): Promise<Result> {
@@ -306,19 +310,18 @@ class Journey {
   }
 
   async cleanUp(): Promise<Result> {
-    await Promise.all(this.#roomClients.map((client) => client.close()))
     if (!this.#hasDocument) {
-      return { what: 'Left the room. Whatever the edge has stored expires by itself.' }
+      return { what: 'Whatever the edge has stored expires by itself.' }
     }
 
     const document = await this.#openOwnDocument()
     await document.delete(LIMITS)
 
-    return { what: 'Left the room, and deleted the document. The rest expires by itself.' }
+    return { what: 'The document is deleted. The rest expires by itself.' }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#roomClients.map((client) => client.close()))
+    await this.#resident?.close()
     process.off('SIGINT', this.#interrupt)
     rmSync(this.#directory, { recursive: true, force: true })
   }
@@ -371,7 +374,7 @@ async function waitForMail(
     }
 
     if (performance.now() > deadlineMs) {
-      const cause = status?.error ?? `the state of the mailbox is "${status?.state}"`
+      const cause = status?.error ?? `the mailbox is "${status?.state}", and reports no error`
       const message = `${problem} within ${duration(LIMITS.timeoutMs)}: ${cause}.`
       throw new CommandError(message, READ_THE_LOG)
     }

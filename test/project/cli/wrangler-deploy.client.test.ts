@@ -218,7 +218,6 @@ it('deploys to a temporary account despite a login, and passes every step of the
 
 it('is healthy, serves the dashboard, and keeps administration closed', async () => {
   const network = await (await fetch(`${url}/network/health`)).json()
-  console.log(JSON.stringify(network))
   expect(network).toMatchObject({ status: 'healthy', peers: 0 })
 
   expect(await (await fetch(`${url}/health`)).json()).toMatchObject({ status: 'ok' })
@@ -316,5 +315,7 @@ it('fails the journey at the mail step if mailboxes lose what they store', async
   expect(code).toBe(1)
   expect(stderr.match(/The step ".*?" failed/g)).toEqual(['The step "Receive the mail" failed'])
   expect(stdout).toContain('[ok] Clean up')
-  expect(log.filter((line) => /sleepy.* has started/.test(line))).toHaveLength(2)
+
+  const roomStarts = log.filter((line) => /sleepy.* has started/.test(line))
+  expect(roomStarts.length).toBeGreaterThan(1)
 })
