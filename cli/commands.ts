@@ -175,7 +175,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
       network: { help: 'Restore only this network', value: '<name>' },
       only: {
-        help: 'Restore only this store, named by its binding in wrangler.toml',
+        help: 'Restore only this store, such as MAILBOXES, users or y-websocket',
         value: '<store>',
       },
     },

@@ -13,8 +13,8 @@ import { startPackagedEdge } from './local-edge.ts'
 import type { HostOptions, RunningWorker } from './miniflare.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import { say } from './output.ts'
-import type { Project } from './project.ts'
-import { toolFolder } from './tools.ts'
+import { Project } from './project.ts'
+import { toolFolder, WAYPOST_FOLDER } from './tools.ts'
 import { writeWorker } from './worker-config.ts'
 import { readConfigForGeneratedWorker } from './wrangler-config.ts'
 
@@ -73,17 +73,17 @@ export function throwEdgeStopped(): never {
 }
 
 /**
- * Miniflare comes with wrangler, which a deploy needs anyway. We do not take it from the
- * application's wrangler, because another version may have other options.
+ * If Miniflare is not installed beside Waypost, we take the one that comes with our tested wrangler,
+ * which a deploy needs anyway. That of the application's wrangler may have other options.
  */
-function hostOptions(project: Project): HostOptions {
-  const resolveFrom = project.hasInstalled('miniflare') ? project.folder : toolFolder('wrangler')
-  return { resolveFrom, handlesSignals: true }
+function hostOptions(): HostOptions {
+  const isInstalled = new Project(WAYPOST_FOLDER).hasInstalled('miniflare')
+  return { resolveFrom: isInstalled ? WAYPOST_FOLDER : toolFolder('wrangler'), handlesSignals: true }
 }
 
 async function startPlain(project: Project, port: number): Promise<LocalEdge> {
   const edge = await startPackagedEdge({
-    ...hostOptions(project),
+    ...hostOptions(),
     name: project.name,
     port,
     // This is where `wrangler dev --persist-to` keeps its state, so the data survives when the
@@ -108,7 +108,7 @@ async function startSimulated(project: Project, port: number, site?: string): Pr
       vars: { ...(vars as Record<string, string>), ...devVars },
       cloud: { evictionsPerSecond: EVICTIONS_PER_SECOND },
     },
-    hostOptions(project),
+    hostOptions(),
   )
 
   const stopPrinting = printMetersPeriodically(controls)

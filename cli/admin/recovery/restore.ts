@@ -23,7 +23,7 @@ export interface RestoreOptions {
   readonly replace?: boolean | undefined
   /**
    * Limits the restore to one store, given as a binding in wrangler.toml or as the name of a
-   * service.
+   * service or a compatibility server.
    */
   readonly only?: string | undefined
   /** The time to roll back to, instead of restoring a file. */

@@ -54,8 +54,9 @@ it('builds an example on its first visit and after an edit, and can retry a fail
   expect(await readChat()).toContain('Preparing the chat example')
   await expect.poll(readChat).toContain('<title>Chat</title>')
 
-  const [script = ''] = /\/examples\/chat\/[^"]+\.js/.exec(await readChat()) ?? []
-  expect((await fetch(url + script)).headers.get('Content-Type')).toContain('text/javascript')
+  const [, src = ''] = /src="([^"]+\.js)"/.exec(await readChat()) ?? []
+  const script = await fetch(new URL(src, `${url}/examples/chat/`))
+  expect(script.headers.get('Content-Type')).toContain('text/javascript')
   expect((await fetch(`${url}/examples/..%2f..%2f..%2f..%2fpackage.json`)).status).toBe(404)
 
   const path = join(folder, 'examples', 'chat', 'main.ts')

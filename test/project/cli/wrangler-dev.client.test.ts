@@ -28,6 +28,7 @@ async function startWranglerDev(): Promise<string> {
   const env = {
     ...process.env,
     HOME: checkout,
+    WRANGLER_LOG: 'log',
     // These keep npm and wrangler off the internet.
     npm_config_update_notifier: 'false',
     CLOUDFLARE_CF_FETCH_ENABLED: 'false',
