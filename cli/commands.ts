@@ -126,7 +126,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     summary: 'Check that an edge works, and diagnose why peers do not connect',
     args: '[url]',
     details:
-      "The default URL is http://localhost:8787. A closed edge needs its TOKEN_SECRET and ADMIN_TOKEN in the environment.\n" +
+      'The default URL is http://localhost:8787. A closed edge needs its TOKEN_SECRET and ADMIN_TOKEN in the environment.\n' +
       "With only a user's token in WAYPOST_TOKEN, some steps are skipped. For a local edge, secrets also come from .dev.vars.",
     options: {
       network: { help: 'The network to test. Default: default', value: '<name>' },

@@ -26,10 +26,10 @@ import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import { edgeUrl, isLocal, tokenOption } from '../admin-api.ts'
 import { CommandError } from '../command-error.ts'
-import { type JourneyOptions, runJourney } from './journey.ts'
 import { say, showProgress } from '../output.ts'
 import { testTurn } from '../turn.ts'
 import { OPEN_TURN_RISK } from '../turn-risk.ts'
+import { type JourneyOptions, runJourney } from './journey.ts'
 
 export interface DoctorOptions extends JourneyOptions {
   /** The network to use. A token may allow only some. */

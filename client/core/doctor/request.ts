@@ -2,7 +2,10 @@
 // client's, they are never retried, because a failure is exactly what the doctor wants to see.
 
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
-import { findCloudflareErrorCode, findQuotaProblemInResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import {
+  findCloudflareErrorCode,
+  findQuotaProblemInResponse,
+} from '../../../protocol/core/edge/budget/quota.ts'
 import type { Platform } from './examination.ts'
 
 export const REQUEST_TIMEOUT_MS = 10_000

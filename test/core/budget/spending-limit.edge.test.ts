@@ -24,7 +24,9 @@ it('names the spending limit to a client that joins, and in the log', async () =
 
   expect(refusal.code).toBe('quota')
   expect(JSON.stringify(refusal)).toContain(CAUSE)
-  await expect.poll(() => JSON.stringify(logs.map((log) => log.mock.calls))).toContain('spending cap')
+  await expect
+    .poll(() => JSON.stringify(logs.map((log) => log.mock.calls)))
+    .toContain('spending cap')
 })
 
 it('names the spending limit in /health', async () => {

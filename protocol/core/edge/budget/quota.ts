@@ -53,5 +53,7 @@ export function findQuotaProblemInResponse(status: number, body: string): string
 
   // This error has other causes too, so we do not claim to know which one it is
   // (developers.cloudflare.com/workers/platform/spend-management/, December 2026).
-  return code === '1103' ? 'Cloudflare reports error 1103, as it does at a spending limit' : undefined
+  return code === '1103'
+    ? 'Cloudflare reports error 1103, as it does at a spending limit'
+    : undefined
 }
