@@ -335,11 +335,12 @@ class Journey {
   /** Connects a client for the current step. With a name, its identity is persistent. */
   async #connect(name?: string, features: readonly (typeof mail)[] = []): Promise<Waypost> {
     const { url, network } = this.#platform
+    const identity = name === undefined ? undefined : { name, directory: this.#directory }
     const client = await connect(url.href, {
       network,
       features,
       relayOnly: true,
-      ...(name !== undefined && { identity: { name, directory: this.#directory } }),
+      ...(identity && { identity }),
       // A client with a token refuses to use an open edge.
       ...(!this.#isOpen && tokenOption(url, network)),
     })
