@@ -113,8 +113,8 @@ function requireMiniflare(folder: string): typeof import('miniflare') {
 function toMiniflareOptions(setup: MiniflareSetup): MiniflareOptions {
   const { config, port, stateFolder, onLog = console.log, onTail } = setup
 
-  // A direct socket bypasses Miniflare's development proxy, which rewrites errors and headers. With
-  // `localhost`, it listens on both loopback addresses, because browsers may try either.
+  // A direct socket bypasses Miniflare's development proxy, which rewrites errors and headers. As
+  // in `wrangler dev`, a fixed port listens on whichever addresses `localhost` stands for.
   const socket = port === undefined ? { port: 0 } : { host: 'localhost', port }
   const worker = { config: mainWorker(setup), dev: { unsafeDirectSockets: [socket] } }
 
