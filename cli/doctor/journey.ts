@@ -402,7 +402,8 @@ export function explainFailure(error: Error, hasUsersToken: boolean) {
   if (code === 'not-allowed' && hasUsersToken) {
     return {
       what: `The edge refuses the token: ${message}.`,
-      advice: 'If the token allows only some networks or rooms, pass --network and --room.',
+      advice:
+        'If the token is for another network, or allows only some rooms, pass --network and --room.',
     }
   }
 
