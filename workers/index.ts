@@ -1,5 +1,5 @@
-// The edge's entry point. It exports the Worker and the Durable Object classes that wrangler.toml
-// binds.
+// The list of the Durable Object classes that wrangler.toml binds, and a Worker with every feature.
+// Tests run this file. A deploy gets only the enabled features, from scripts/build-edge.ts.
 
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'
@@ -9,10 +9,7 @@ import { withCore } from './core/index.ts'
 import * as features from './features.ts'
 
 export { AgreementLog } from '../durable-objects/agreement/index.ts'
-export { PeerjsShard } from '../durable-objects/compat/peerjs/index.ts'
-export { Tracker } from '../durable-objects/compat/tracker/index.ts'
-export { YWebrtcHub } from '../durable-objects/compat/y-webrtc/index.ts'
-export { YWebsocketRoom } from '../durable-objects/compat/y-websocket/index.ts'
+export { CompatObject } from '../durable-objects/core/compat-object.ts'
 export { ServiceObject } from '../durable-objects/core/service-object.ts'
 export { SignalingRoom } from '../durable-objects/core/signaling-room.ts'
 export { TunnelInbox } from '../durable-objects/core/tunnel-inbox.ts'

@@ -10,9 +10,9 @@ import { createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type EdgeBuild, mainModule } from '../../cli/edge-build.ts'
+import type { Modules, WorkerConfig } from '../../cli/miniflare.ts'
 import { callPlatform } from '../../cli/platform-client.ts'
-import { launchWorker, type Workerd } from '../../cli/workerd.ts'
-import type { Modules, WorkerConfig } from '../../cli/workerd-config.ts'
+import type { Workerd } from '../../cli/workerd.ts'
 import { type CloudOptions, TICK_MS } from '../../protocol/testing/controls.ts'
 import { root } from '../../scripts/paths.ts'
 import { sourceConfig, workerBundle } from '../../scripts/source-edge.ts'
@@ -22,6 +22,7 @@ import { logText } from './child-output.ts'
 import { ALLOW_LIMIT_OVERRIDES } from './limit-overrides.ts'
 import { TEST_SECRET } from './passes.ts'
 import { BACKEND_SECRET } from './tokens.ts'
+import { launchWorker } from './workerd.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>
 
@@ -53,7 +54,7 @@ export interface EdgeOptions {
   readonly vars?: EdgeVars
   /** The path of a modified copy of the repository to run instead of this one. */
   readonly repository?: string
-  /** Overrides `main` in wrangler.toml, to run a different Worker. */
+  /** The Worker's entry file. Default: workers/index.ts. */
   readonly entry?: string
   /** Additional Durable Object classes exported by `entry`. Each is bound under its class name. */
   readonly classes?: readonly string[]

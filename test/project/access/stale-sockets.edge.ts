@@ -3,16 +3,13 @@
 export {
   AgreementLog,
   BackendMember,
+  CompatObject,
   DhtShard,
   DocumentLog,
-  PeerjsShard,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,
   TopicRelay,
-  Tracker,
   TunnelInbox,
-  YWebrtcHub,
-  YWebsocketRoom,
 } from '../../../workers/index.ts'
 export { Chat, default } from '../../compat/parties/worker.edge.ts'

@@ -1,11 +1,13 @@
-// Deploys a clean checkout with `npx wrangler deploy` to a stand-in for Cloudflare's API, and runs
-// the uploaded modules with exactly the uploaded settings. The checkout links to our node_modules
-// instead of installing its own.
+// Runs `npm run deploy:try` in a clean checkout. The real wrangler deploys to a stand-in for
+// Cloudflare's API, and the uploaded modules then run with exactly the uploaded settings. The
+// checkout links to our node_modules instead of installing its own.
 
 import { exec } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { SourceMap, type SourceMapping } from 'node:module'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { convertV4MiniflareOptions, Miniflare } from 'miniflare'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -14,17 +16,29 @@ import { openTopic } from '../../../client/topics/index.ts'
 import { root } from '../../../scripts/paths.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { openClient } from '../../support/clients.ts'
+import { freePort } from '../../support/local-edge.ts'
 import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/tokens.ts'
 import { trackedFiles } from '../repository/repository-files.ts'
-import { CloudflareApi, type Upload } from './cloudflare-api.ts'
+import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
+
+/** Every new isolate parses and runs the main script. This is 3% above its measured size. */
+const STARTUP_BYTES_MAX = 685_000
+
+/** The address that the stand-in gives every Worker. */
+const ADDRESS = 'https://app.ada.workers.dev'
 
 const folder = mkdtempSync(join(tmpdir(), 'waypost-checkout-'))
 const checkout = join(folder, 'waypost')
 let upload: Upload
 let edge: Miniflare | undefined
 let url: string
+/** The standard output of `npm run deploy:try`. */
+let report = ''
 
-async function deployCheckout(): Promise<Upload> {
+const port = await freePort()
+
+/** Deploys, starts the upload once the script waits for its address, and lets the script finish. */
+async function deployCheckout(): Promise<void> {
   for (const path of trackedFiles()) {
     cpSync(join(root, path), join(checkout, path))
   }
@@ -40,29 +54,59 @@ async function deployCheckout(): Promise<Upload> {
     ...(await api.listen()),
     PATH: hostFolders?.join(delimiter),
     HOME: folder,
+    NODE_OPTIONS: `--import=${pathToFileURL(join(import.meta.dirname, 'workers-dev.mjs'))}`,
+    WORKERS_DEV_PORT: `${port}`,
     // Both tools would otherwise ask the registry for their latest version.
     npm_config_update_notifier: 'false',
     WRANGLER_HIDE_BANNER: 'true',
   }
 
-  await promisify(exec)('npx wrangler deploy', { cwd: checkout, env })
+  const script = promisify(exec)('npm run deploy:try', { cwd: checkout, env })
+  const waiting = new Promise<void>((resolve) => {
+    script.child.stdout?.on('data', (text) => {
+      report += text
+      if (report.includes('has no certificate yet')) {
+        resolve()
+      }
+    })
+  })
+
+  await Promise.race([waiting, script])
+  upload = api.uploads[0] as Upload
+
+  // With `upstream`, the Worker sees the https address that Cloudflare would give it.
+  const resourcePersistencePath = join(folder, 'journey-state')
+  await start({}, { runtime: { port, upstream: ADDRESS, resourcePersistencePath } })
+
+  const { stdout, stderr } = await script
+  console.log(stderr, stdout)
+  expect(stderr).toContain('https://claim.example.test')
 
   expect(api.secrets).toEqual({})
-  expect(api.assets).toContain('/index.html')
-  return api.uploads[0] as Upload
+  expect(api.assets).toContain('/_waypost/index.html.txt')
+}
+
+interface StartOptions {
+  /** The source of a module that takes the place of the main module. */
+  readonly wrapper?: string
+  /** Further options for Miniflare. */
+  readonly runtime?: object
 }
 
 /**
  * Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload.
  */
-async function start(secrets: Record<string, string> = {}): Promise<void> {
+async function start(
+  secrets: Record<string, string> = {},
+  { wrapper, runtime }: StartOptions = {},
+): Promise<void> {
   const options = { bindings: { ...secrets }, durableObjects: {} }
   for (const { type, name, text, json, class_name: className = '' } of upload.bindings) {
     if (type === 'durable_object_namespace') {
       const useSQLite = upload.exports?.[className]?.storage === 'sqlite'
       Object.assign(options.durableObjects, { [name]: { className, useSQLite } })
     } else if (type === 'assets') {
-      const directory = join(checkout, 'dist', 'dashboard')
+      const directory = join(checkout, 'dist', 'assets')
       Object.assign(options, {
         assets: { directory, binding: name, routerConfig: { has_user_worker: true } },
       })
@@ -73,10 +117,15 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
   }
 
   const modules = upload.modules.map(async (file) => ({
-    type: file.name === upload.main_module ? ('ESModule' as const) : ('Text' as const),
+    type: file.name.endsWith('.js') ? ('ESModule' as const) : ('Text' as const),
     path: join(folder, file.name),
     contents: await file.text(),
   }))
+
+  if (wrapper !== undefined) {
+    const path = join(folder, 'wrapper.js')
+    modules.unshift(Promise.resolve({ type: 'ESModule', path, contents: wrapper }))
+  }
 
   await edge?.dispose()
   edge = new Miniflare(
@@ -88,6 +137,7 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
       compatibilityFlags: upload.compatibility_flags,
       resourcePersistencePath: join(folder, 'state'),
       cf: false,
+      ...runtime,
     }),
   )
 
@@ -107,13 +157,37 @@ async function siteId(address: string): Promise<string> {
 const secretFingerprint = () => Promise.all(['192.0.2.1', '192.0.2.2', '192.0.2.3'].map(siteId))
 
 beforeAll(async () => {
-  upload = await deployCheckout()
+  await deployCheckout()
   await start()
-}, 180_000)
+}, 240_000)
 
 afterAll(async () => {
   await edge?.dispose()
   rmSync(folder, { recursive: true, force: true })
+})
+
+it('uploads a small script, and the backend as a module that loads when it is used', () => {
+  expect(Buffer.byteLength(upload.script)).toBeLessThan(STARTUP_BYTES_MAX)
+  expect(upload.modules.map(({ name }) => name)).toEqual([
+    'worker.js',
+    'LICENSES.txt',
+    'backend-client.js',
+  ])
+  expect(upload.compatibility_flags).toContain('new_module_registry')
+})
+
+it('uploads a source map that leads from the script back to our sources', async () => {
+  const [file] = upload.sourceMaps as [File]
+  const map = new SourceMap(JSON.parse(await file.text()))
+
+  const message = 'no enabled feature has the service'
+  const linesBefore = upload.script.slice(0, upload.script.indexOf(message)).split('\n')
+  const position = [linesBefore.length - 1, linesBefore.at(-1)?.length ?? 0] as const
+  const { originalSource, originalLine } = map.findEntry(...position) as SourceMapping
+
+  const path = 'durable-objects/core/service-object.ts'
+  expect(originalSource).toContain(path)
+  expect(readFileSync(join(root, path), 'utf8').split('\n')[originalLine]).toContain(message)
 })
 
 it('generates one secret for concurrent first requests, and keeps it after a restart', async () => {
@@ -122,7 +196,30 @@ it('generates one secret for concurrent first requests, and keeps it after a res
   expect(await secretFingerprint()).toEqual(first)
 })
 
+it('deploys to a temporary account despite a login, and passes every step of the journey', () => {
+  expect(upload.account).toBe(TEMPORARY_ACCOUNT)
+
+  const journey = report.slice(report.indexOf('[ok] Join a room'))
+  expect(journey.match(/^\[\w+\] [^:]+/gm)).toEqual([
+    '[ok] Join a room',
+    '[ok] Send mail',
+    '[ok] Save a document',
+    '[ok] Publish a DHT record',
+    '[ok] Stay silent',
+    '[ok] Send a message',
+    '[ok] Receive the mail',
+    '[ok] Reopen the document',
+    '[ok] Read the DHT record',
+    '[ok] Read the health API',
+    '[ok] Clean up',
+  ])
+  expect(report).not.toMatch(/claim\.example|#waypost=/)
+})
+
 it('is healthy, serves the dashboard, and keeps administration closed', async () => {
+  const network = await (await fetch(`${url}/network/health`)).json()
+  expect(network).toMatchObject({ status: 'healthy', peers: 0 })
+
   expect(await (await fetch(`${url}/health`)).json()).toMatchObject({ status: 'ok' })
   expect(await (await fetch(url)).text()).toContain('<title>')
   expect(await (await fetch(`${url}/network/audit`)).json()).toMatchObject({
@@ -178,4 +275,47 @@ it('runs the backend for a server in Node, once it has its secrets', async () =>
 
   await backend.editDocument('board', (doc) => doc.getText().insert(0, 'from Node'))
   expect((await backend.readDocument('board')).getText().toString()).toBe('from Node')
+})
+
+it('fails the journey at the mail step if mailboxes lose what they store', async () => {
+  const classOf = (binding: string) =>
+    upload.bindings.find(({ name }) => name === binding)?.class_name
+
+  // The rooms only log their starts, which shows whether the journey lets them hibernate.
+  const wrapper = `
+    import * as uploaded from './${upload.main_module}'
+    export * from './${upload.main_module}'
+    export default uploaded.default
+
+    export class ${classOf('MAILBOXES')} extends uploaded.${classOf('MAILBOXES')} {
+      constructor(ctx, env) {
+        const { sql } = ctx.storage
+        const exec = sql.exec.bind(sql)
+        sql.exec = (query, ...values) =>
+          /^insert into .?envelopes/i.test(query) ? exec('SELECT 1') : exec(query, ...values)
+        super(ctx, env)
+      }
+    }
+
+    export class ${classOf('ROOMS')} extends uploaded.${classOf('ROOMS')} {
+      constructor(ctx, env) {
+        super(ctx, env)
+        console.log(ctx.id.name, 'has started')
+      }
+    }`
+
+  const log: string[] = []
+  const handleStructuredLogs = ({ message }: { message: string }) => log.push(message)
+  await start({}, { wrapper, runtime: { handleStructuredLogs } })
+
+  const doctor = promisify(exec)(`npm run doctor -- ${url} --room sleepy`, { cwd: checkout })
+  const { code, stdout, stderr } = await doctor.catch((failure) => failure)
+  console.log(stdout, stderr)
+
+  expect(code).toBe(1)
+  expect(stderr.match(/The step ".*?" failed/g)).toEqual(['The step "Receive the mail" failed'])
+  expect(stdout).toContain('[ok] Clean up')
+
+  const roomStarts = log.filter((line) => /sleepy.* has started/.test(line))
+  expect(roomStarts.length).toBeGreaterThan(1)
 })
