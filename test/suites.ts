@@ -90,7 +90,7 @@ const INTEGRATION = [
   'dag/dag.client',
 
   // The way from a clone or the package to a running app.
-  'project/cli/{start.faults,wrangler-deploy.client}',
+  'project/cli/{doctor.client,start.faults,wrangler-deploy.client,wrangler-dev.client}',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 
@@ -99,7 +99,7 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'server/{backend-rooms,early-join,hostile-callers,login,login-*}.client',
+  'server/{backend-rooms,early-join,hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
   'users/*.client',
 

@@ -83,16 +83,17 @@ export async function authorize(
   checkLoginAccess(access)
   checkKnownUsers(knownUsers, secrets)
 
+  const { network } = transport
   const { userId } = access
   const loggedInAtMs = access.loggedInAt?.getTime()
-  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, userId)
+  const login: Login = { network, userId, loggedInAtMs }
+  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, login)
 
   // A login can be ended only if the application says when it began.
   if (LOGIN_ENDING_ACTIONS.includes(action) && loggedInAtMs === undefined) {
     return refuseLogin('untracked')
   }
 
-  const login: Login = { network: transport.network, userId, loggedInAtMs }
   const waitMs = applyRateLimit(login, action, nowMs)
   if (waitMs > 0) {
     return tooManyRequests(waitMs)
@@ -124,13 +125,14 @@ export async function authorize(
   // `createToken` throws if the secret is missing or too short.
   const token = await createToken(secrets.TOKEN_SECRET ?? '', {
     ...access,
-    networks: [transport.network],
+    network,
     issuedAt: new Date(nowMs),
     mayReplaceIdentity: outcome.mayReplace,
   })
 
   const grant: LoginGrant = {
     userId,
+    network,
     token,
     id: outcome.id, // The peer id of the user's current identity.
     claims: access.claims,
@@ -141,16 +143,18 @@ export async function authorize(
     issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
   }
 
-  const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, userId, outcome) : {}
+  const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, login, outcome) : {}
   return Response.json({ ...grant, ...secretFields }, { headers: NO_STORE })
 }
 
 /**
- * The page names the user for whom it was opened. If someone else has logged in since, the page
- * must not act on that login, for example by ending it. So its request becomes a plain `connect`.
+ * The page names the user for whom it was opened. If someone else has logged in since, or the user
+ * has moved to another network, the page must not act on that login, for example by ending it. So
+ * its request becomes a plain `connect`.
  */
-function restrictToUser(request: LoginRequest, userId: string): LoginRequest {
-  const isSameUser = (request.userId ?? userId) === userId
+function restrictToUser(request: LoginRequest, { network, userId }: Login): LoginRequest {
+  const isSameUser =
+    (request.userId ?? userId) === userId && (request.network ?? network) === network
   return isSameUser ? request : { action: 'connect' }
 }
 
@@ -202,7 +206,7 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
  */
 async function deriveIdentitySecrets(
   { IDENTITY_SECRET }: ServerSecrets,
-  userId: string,
+  { network, userId }: Login,
   { version, abandonedVersions }: AdmittedVisit,
 ): Promise<Pick<LoginGrant, 'secret' | 'abandonedSecrets'>> {
   if (IDENTITY_SECRET === undefined) {
@@ -210,7 +214,7 @@ async function deriveIdentitySecrets(
   }
 
   const deriveSecret = (secretVersion: number) =>
-    createIdentitySecret(IDENTITY_SECRET, { userId, version: secretVersion })
+    createIdentitySecret(IDENTITY_SECRET, { network, userId, version: secretVersion })
   return {
     secret: await deriveSecret(version),
     abandonedSecrets: await Promise.all(abandonedVersions.map(deriveSecret)),

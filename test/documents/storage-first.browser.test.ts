@@ -221,6 +221,20 @@ it("does not show the last user's copy once the handler names nobody, or somebod
   await shows(page, { refusal: 'not-allowed', text: undefined })
 })
 
+it('keeps a separate copy for each network to which the handler admits the user', async () => {
+  const { login, visit, page } = await firstVisit()
+
+  login.moveTo('globex')
+  await load(page, visit)
+  await shows(page, { text: '', state: 'connected' })
+  await type(page, 'two')
+  await page.evaluate('notes.sync()')
+
+  login.isOffline = true
+  await loadWithoutCore(page, visit)
+  await shows(page, { text: 'two', state: 'connecting' })
+})
+
 it('shows nothing while a slow handler is about to refuse', async () => {
   const { visit, page } = await firstVisit()
   await page.route('**/login', async (route) => {
@@ -404,7 +418,7 @@ it("needs the identity's passphrase and the document's password", async () => {
 it('does not open on a device that knows of its removal', async () => {
   const userId = newUser('ada')
   const token = await createToken(TOKEN_SECRET, { userId })
-  const secret = await createIdentitySecret(TOKEN_SECRET, { userId })
+  const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId })
   const visit = { client: { token, secret }, document: 'notes' }
   const page = await newDevice()
   await load(page, visit)

@@ -33,7 +33,6 @@ async function useTypes(waypost: Waypost): Promise<void> {
       | 'update'
       | 'presence'
       | 'change'
-      | 'server'
       | 'unapproved'
       | 'host'
       | 'missed'

@@ -88,7 +88,7 @@ describe('the package', () => {
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
-      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
+      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|js\.map|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
       /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
       /^examples\/[\w./-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
@@ -132,7 +132,8 @@ describe('the package', () => {
         .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
     )
 
-    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual(
+    // Miniflare is not imported, but required from a folder that the command chooses.
+    expect([...new Set(foreign.map(({ name }) => name)), 'miniflare'].sort()).toEqual(
       [...DEPENDENCIES, ...PEERS].sort(),
     )
     expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')

@@ -7,16 +7,13 @@ allowLimitOverrides()
 export {
   AgreementLog,
   BackendMember,
+  CompatObject,
   DhtShard,
   DocumentLog,
   default,
-  PeerjsShard,
   RelayMailbox,
   ServiceObject,
   SignalingRoom,
   TopicRelay,
-  Tracker,
   TunnelInbox,
-  YWebrtcHub,
-  YWebsocketRoom,
 } from '../../../workers/index.ts'
