@@ -101,6 +101,8 @@ const INTEGRATION = [
   'project/access/{removed-device,stale-sockets}.client',
   'server/{early-join,hostile-callers,login,login-*}.client',
   'server/room-{attachments,log,successor}.client',
+  'server/erase-user.client',
+  'project/docs/example-logins.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.

@@ -1,7 +1,7 @@
 // Runs an outbox machine against the inbox machines of two devices, over paths that lose, repeat
 // and reorder everything, while the machines restart from what they have stored.
 
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Acknowledgement } from '../../../protocol/mail/acknowledgement.ts'
@@ -37,6 +37,10 @@ const SAVED_BY = {
 } as const
 
 class Receiver {
+  /** What this device's application does with each message. */
+  outcome: 'handled' | 'refused' = 'handled'
+  /** While this is set, the device is offline, and its mail waits here. */
+  waitingMail: InboxInput[] | undefined
   readonly received: string[] = []
   readonly disk = {
     saveSequence: new Map<string, InboxSequence>(),
@@ -102,6 +106,20 @@ class Conversation {
     const receiver = this.receivers.get(device)!
     receiver.machine = receiver.load()
     this.#toReceiver(device, { kind: 'flush' })
+  }
+
+  /** Returns the function that brings the device back. */
+  goOffline(device: PeerId): () => void {
+    const receiver = this.receivers.get(device)!
+    const waitingMail: InboxInput[] = []
+    receiver.waitingMail = waitingMail
+
+    return () => {
+      receiver.waitingMail = undefined
+      for (const input of waitingMail) {
+        this.#toReceiver(device, input)
+      }
+    }
   }
 
   send(id: string, fields: Partial<NewMessage> = {}): void {
@@ -174,7 +192,8 @@ class Conversation {
     } else if (effect.kind === 'fetchAcks') {
       answer({ kind: 'acksFetched', isComplete: true })
     } else if (effect.kind === 'fetchDevices') {
-      const listing = { devices: [...this.receivers.keys()], version: '1', hadDevices: false }
+      const devices = [...this.receivers.keys()]
+      const listing = { devices, version: '1', hadDevices: devices.length === 0 }
       answer({ kind: 'devicesFetched', sequenceId: effect.sequenceId, listing })
     } else if (effect.kind === 'sendByLink') {
       this.#transmit(effect.batch, 'direct')
@@ -211,6 +230,11 @@ class Conversation {
     const receiver = this.receivers.get(device)!
     const answers: InboxInput[] = []
 
+    if (receiver.waitingMail !== undefined) {
+      receiver.waitingMail.push(input)
+      return
+    }
+
     for (const effect of receiver.machine.receive(input, this.nowMs)) {
       if ('value' in effect) {
         receiver.disk[effect.kind].set(effect.key, structuredClone(effect.value) as never)
@@ -218,7 +242,7 @@ class Conversation {
         receiver.disk[SAVED_BY[effect.kind]].delete(effect.key)
       } else if (effect.kind === 'deliver') {
         receiver.received.push(effect.message.id)
-        answers.push({ kind: 'finished', message: effect.message, status: 'handled' })
+        answers.push({ kind: 'finished', message: effect.message, status: receiver.outcome })
       } else if (effect.kind === 'sendAckByMail') {
         const { acknowledgement, sequence } = effect
         this.#unreliably(() =>
@@ -362,6 +386,85 @@ it('refuses a message rather than drop an unconfirmed one when the outbox is ful
   conversation.advance(HOUR_MS)
 
   expect([...conversation.receipts.values()]).toEqual([['delivered', 'handled'], ['failed']])
+})
+
+describe('a message that the phone refuses', () => {
+  function sendWhileOffline(device: PeerId) {
+    const conversation = new Conversation()
+    conversation.receivers.get(PHONE)!.outcome = 'refused'
+    const comeBack = conversation.goOffline(device)
+
+    conversation.send('message')
+    conversation.advance(HOUR_MS)
+    conversation.restartSender()
+
+    return { conversation, comeBack, receipts: conversation.receipts.get('message') }
+  }
+
+  it.for([LAPTOP, PHONE])('is handled by the laptop, if the %s answers last', (device) => {
+    const { conversation, comeBack, receipts } = sendWhileOffline(device)
+
+    comeBack()
+    conversation.advance(30 * DAY_MS)
+
+    expect(receipts).toEqual(['delivered', 'handled'])
+    expect(conversation.disk.messages.size).toBe(0)
+  })
+
+  it('fails once the laptop has refused it too', () => {
+    const { conversation, comeBack, receipts } = sendWhileOffline(LAPTOP)
+    expect(receipts).toEqual([])
+
+    conversation.receivers.get(LAPTOP)!.outcome = 'refused'
+    comeBack()
+    conversation.advance(MINUTE_MS)
+
+    expect(receipts).toEqual(['failed'])
+    expect(conversation.disk.messages.size).toBe(0)
+  })
+
+  it('expires if the laptop never answers, because it may have handled it', () => {
+    const { conversation, receipts } = sendWhileOffline(LAPTOP)
+
+    conversation.advance(30 * DAY_MS)
+
+    expect(receipts).toEqual(['expired'])
+    expect(conversation.disk.messages.size).toBe(0)
+  })
+
+  it('reaches a laptop that the sender did not know yet', () => {
+    const conversation = new Conversation()
+    const laptop = conversation.receivers.get(LAPTOP)!
+    conversation.receivers.delete(LAPTOP)
+    conversation.toSender({ kind: 'linkOpened', to: BOB, device: PHONE })
+    conversation.send('first')
+    conversation.advance(10_000)
+
+    conversation.receivers.set(LAPTOP, laptop)
+    conversation.receivers.get(PHONE)!.outcome = 'refused'
+    conversation.send('second')
+    conversation.advance(HOUR_MS)
+
+    expect(conversation.receipts.get('second')).toEqual(['delivered', 'handled'])
+  })
+})
+
+it('does not report `failed` if a device has got the message, and signs out without answering', () => {
+  const conversation = new Conversation()
+  conversation.receivers.delete(PHONE)
+  conversation.toSender({ kind: 'linkOpened', to: BOB, device: LAPTOP })
+  conversation.send('first')
+  conversation.advance(10_000)
+
+  conversation.isArriving = false
+  conversation.send('unanswered')
+  conversation.receivers.clear()
+  conversation.toSender({ kind: 'linkClosed', to: BOB, device: LAPTOP })
+  conversation.send('never sent')
+  conversation.advance(MINUTE_MS)
+
+  expect(conversation.receipts.get('unanswered')).toEqual(['expired'])
+  expect(conversation.receipts.get('never sent')).toEqual(['failed'])
 })
 
 /** Returns a conversation in which nothing arrives, after a hundred messages have been put. */

@@ -78,6 +78,7 @@ const POLICY = {
     'POST /v1/server/sign-out',
     'POST /v1/server/sign-out-everywhere',
     'POST /v1/server/revoke',
+    'POST /v1/server/erase-user',
     'POST /v1/server/attachments',
     'POST /v1/server/attachments/delete',
     'POST /v1/server/jobs',
