@@ -15,14 +15,15 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { MessageHeader, Part } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PART_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { OutboxMachine, type StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
-import type {
-  Batch,
-  Failure,
-  Listing,
-  MessageState,
-  OutboxEffect,
-  OutboxInput,
-  PutOutcome,
+import {
+  type Batch,
+  type Failure,
+  hasBeenDelivered,
+  type Listing,
+  type MessageState,
+  type OutboxEffect,
+  type OutboxInput,
+  type PutOutcome,
 } from '../../protocol/mail/outbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
 import { AckReader } from './ack-reader.ts'
@@ -265,7 +266,12 @@ export class MailOutbox {
       }
 
       if (data === undefined) {
-        this.#receipts.add({ message, state: 'failed', failure: DAMAGED })
+        // Another device may have the message already, and then it must not count as failed.
+        if (!hasBeenDelivered(message)) {
+          const state = message.state === 'queued' ? 'failed' : 'expired'
+          this.#receipts.add({ message, state, failure: DAMAGED })
+        }
+
         this.dispatch({ kind: 'cancel', id: message.id })
         break
       }

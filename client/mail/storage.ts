@@ -90,10 +90,11 @@ const outMessageCodec = t.record({
   number: t.u64,
   /**
    * A message is `queued` until it is in the recipient's mailboxes, and then `sent`. It is
-   * `delivered` once a device has acknowledged it, and `finished` once the application there has
-   * handled or refused it.
+   * `delivered` once a device has acknowledged it, and `handled` once the application there has
+   * handled it.
    */
-  state: t.oneOf('queued', 'sent', 'delivered', 'finished'),
+  state: t.oneOf('queued', 'sent', 'delivered', 'handled'),
+  refusedBy: t.list(peerIdCodec, { count: t.u8 }),
 })
 
 export const OUT_MESSAGES = table(

@@ -16,6 +16,7 @@ import {
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../protocol/core/access/login.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/visits.ts'
@@ -118,7 +119,8 @@ export async function authorize(
   // The page wants to reach a user who has never logged in, and so has no published keys. We
   // publish them if the application allows that contact through `knownUsers`.
   if (action === 'add-user' && missingUserId && (await isKnownUser(knownUsers, missingUserId))) {
-    await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
+    const server = { transport, identitySecret: secrets.IDENTITY_SECRET }
+    await addUsers(server, [missingUserId]).catch(ignoreIfErased)
   }
 
   // `createToken` throws if the secret is missing or too short.
@@ -194,6 +196,13 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
   }
 
   return isKnown
+}
+
+/** An erased user cannot be added. The page finds that out when it repeats its lookup. */
+function ignoreIfErased(error: unknown): void {
+  if (!(error instanceof WaypostError && error.reason === 'user-unknown')) {
+    throw error
+  }
 }
 
 /**

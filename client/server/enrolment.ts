@@ -1,6 +1,7 @@
 // Enrols users before their first login, so that others can already write to them and share with
 // them. Only public keys are sent to the edge.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { JobInput } from '../../protocol/server/jobs.ts'
 import { loadDeriveUser } from './load-derive-user.js'
 import type { Transport } from './transport.ts'
@@ -14,6 +15,14 @@ export async function enrolFromSecrets(
 
   for (const { userId, secret } of users) {
     const identity = await derivePublicIdentity(secret, transport.network)
-    await transport.callRoute('users', { userId, ...identity })
+    const user = { userId, ...identity }
+
+    const { isErased } = await transport.callRoute<{ isErased: boolean }>('users', user)
+    if (isErased) {
+      throw new WaypostError('not-found', `the user '${userId}' has been erased`, {
+        reason: 'user-unknown',
+        hint: 'An erased user can be reached again only after a new login.',
+      })
+    }
   }
 }

@@ -9,7 +9,7 @@ import {
   type LoginAccess,
   type ServerSecrets,
 } from './login-access.ts'
-import { signOutEverywhere } from './sign-out-everywhere.ts'
+import { signOutEverywhere, waitForLoginCutoff } from './sign-out-everywhere.ts'
 import type { Transport } from './transport.ts'
 
 /** The calls of a `Backend` that concern logins. */
@@ -54,6 +54,18 @@ export interface LoginCalls {
    * await createBackend(env).revoke('ada')
    */
   revoke(userId: string): Promise<void>
+  /**
+   * Ends the user's logins, tokens and sockets, and erases their devices, waiting mail, push
+   * subscriptions, list of documents and entry in the directory. Make your login handler refuse the
+   * user first, because a new login adds them again. If the call rejects, repeat it.
+   *
+   * Documents, attachments, backups and whatever is on devices are not erased. The edge also keeps
+   * the user's id and peer ids, so that it can refuse their old tokens and keys.
+   *
+   * @example
+   * await createBackend(env).eraseUser('eve')
+   */
+  eraseUser(userId: string): Promise<void>
 }
 
 export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginCalls {
@@ -77,6 +89,11 @@ export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginC
     async revoke(userId) {
       checkUserId('revoke', userId)
       await transport.callRoute('revoke', { userId, nowMs: Date.now() })
+    },
+
+    async eraseUser(userId) {
+      checkUserId('eraseUser', userId)
+      await transport.callRoute('erase-user', { userId, ...(await waitForLoginCutoff()) })
     },
   }
 }

@@ -9,11 +9,8 @@ import type { Transport } from './transport.ts'
 /** A timer can fire slightly before `Date.now()` has reached its time. */
 const TIMER_MARGIN_MS = 5
 
-export async function signOutEverywhere(
-  transport: Transport,
-  userId: string,
-  { isByServer }: { readonly isByServer: boolean },
-): Promise<void> {
+/** Resolves to the times up to which the edge should end a user's logins and tokens. */
+export async function waitForLoginCutoff(): Promise<{ loginsUntilMs: number; nowMs: number }> {
   // Many applications date their logins in whole seconds. To tell the old logins from a new one, we
   // therefore end those before the next whole second, and wait until that has begun.
   //
@@ -22,7 +19,15 @@ export async function signOutEverywhere(
   const nextSecondMs = (Math.floor(Date.now() / SECOND_MS) + 1) * SECOND_MS
   await sleep(nextSecondMs + TIMER_MARGIN_MS - Date.now())
 
-  const body = { userId, loginsUntilMs: nextSecondMs - 1, nowMs: Date.now(), isByServer }
+  return { loginsUntilMs: nextSecondMs - 1, nowMs: Date.now() }
+}
+
+export async function signOutEverywhere(
+  transport: Transport,
+  userId: string,
+  { isByServer }: { readonly isByServer: boolean },
+): Promise<void> {
+  const body = { userId, ...(await waitForLoginCutoff()), isByServer }
   const { hasEnded } = await transport.callRoute<{ hasEnded: boolean }>('sign-out-everywhere', body)
 
   if (!hasEnded) {

@@ -339,6 +339,18 @@ export class DocumentLog extends SocketObject<LogSettings> {
     await this.#eraser.eraseWhatIsDue()
   }
 
+  /** Erases the catalogue of a user who is being erased, with the shares that wait in it. */
+  async erase(): Promise<void> {
+    while (!this.#attachments.isEmpty) {
+      await this.#attachments.deleteBatch()
+    }
+
+    const freedBytes = this.#server.log.bytes
+    await this.#eraseEverything()
+    this.#alarm.forget()
+    await this.#budget.release(freedBytes)
+  }
+
   /** Closes the sockets, and leaves the object as if it had never been used. */
   #eraseEverything(): Promise<void> {
     return this.ctx.blockConcurrencyWhile(async () => {

@@ -68,6 +68,9 @@ const STORAGE_KEYS = {
 /** Increment this when the format of `OwnerState` changes. */
 const ATTACHMENT_VERSION = 1
 
+/** How often an erasure checks whether the puts that it is waiting for have ended. */
+const PUTS_POLL_MS = 20
+
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
   protected readonly sockets: LeasedSockets<OwnerState>
@@ -95,6 +98,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Checks that a sender may write here, and then has its envelopes paid for and stored. */
   readonly #batchReceiver: BatchReceiver
   #creationPayment: Promise<void> | undefined
+  #isErasing = false
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
@@ -195,6 +199,29 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     })
   }
 
+  /** Erases the mailbox of a user who is being erased, with the roster and its tombstones. */
+  async erase(): Promise<void> {
+    // A put that is under way would store its envelopes afterwards, so we let those end first.
+    this.#isErasing = true
+    while (this.#batchReceiver.isBusy) {
+      await scheduler.wait(PUTS_POLL_MS)
+    }
+
+    try {
+      // Deleting the envelopes in this way also credits their space to the storage budget.
+      if (this.#exists) {
+        this.vacate('device-removed')
+        await this.#reporter.remove()
+      }
+
+      this.#envelopes.unload()
+      await this.#tables.deleteAll()
+      this.#alarm.forget()
+    } finally {
+      this.#isErasing = false
+    }
+  }
+
   /** Called by the health route and by tests. Writes nothing. */
   probe() {
     return {
@@ -283,7 +310,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * old mailbox is reported as missing, which makes senders look the user up again.
    */
   acceptsMail(): boolean {
-    return this.#exists && this.ctx.storage.kv.get(STORAGE_KEYS.isReplaced) === undefined
+    if (!this.#exists || this.#isErasing) {
+      return false
+    }
+
+    return this.ctx.storage.kv.get(STORAGE_KEYS.isReplaced) === undefined
   }
 
   put(batch: Uint8Array, context: PutContext, payer: Payer): Promise<BatchOutcome> {

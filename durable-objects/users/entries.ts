@@ -2,6 +2,7 @@
 // tokens. A user's *entry* names the identity (a key pair) that all of their devices share.
 // protocol/users/directory.ts has the rules.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type Applicant,
   applyEnrolment,
@@ -12,16 +13,23 @@ import {
 } from '../../protocol/users/directory.ts'
 import type { UserState } from '../../protocol/users/directory-service.ts'
 import { finishReplacement, hasEnded } from '../../protocol/users/logins.ts'
+import { isRevoked } from '../../protocol/users/token-rules.ts'
 import { markStored } from '../core/storage-events.ts'
 import { changeLogins, readLogins } from './logins.ts'
 
 /** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
 const entryKey = (userId: string) => `user/${JSON.stringify(userId)}`
-/** Holds the time of a revocation from before the user had an entry. */
+/** Holds the time of a revocation while the user has no entry. */
 const earlyRevocationKey = (userId: string) => `revoked/${JSON.stringify(userId)}`
+/** Holds what remains of an erased user's entry: the ids of their identities, and some times. */
+const erasedKey = (userId: string) => `erased/${JSON.stringify(userId)}`
 
 export function readEntry(storage: DurableObjectStorage, userId: string): UserEntry | undefined {
   return storage.kv.get(entryKey(userId))
+}
+
+export function readErasedEntry(storage: DurableObjectStorage, userId: string): UserEntry | undefined {
+  return storage.kv.get(erasedKey(userId))
 }
 
 function writeEntry(storage: DurableObjectStorage, entry: UserEntry): void {
@@ -56,6 +64,12 @@ export function storeEnrolment(
     return existingEntry
   }
 
+  // The Worker has checked the token, but the user may have been erased since then.
+  const erasedEntry = readErasedEntry(storage, userId)
+  if (erasedEntry !== undefined && isRevoked(applicant, readUserState(storage, userId))) {
+    return 'token-stale'
+  }
+
   const outcome = applyEnrolment(existingEntry, applicant, request, Date.now())
   if (isEnrolRefusal(outcome)) {
     return outcome
@@ -69,8 +83,31 @@ export function storeEnrolment(
     changeLogins(storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
   }
 
-  writeEntry(storage, outcome)
-  return outcome
+  // An erased user who returns with the same identity must not revive those that it had replaced.
+  const entry = erasedEntry?.id === applicant.id ? erasedEntry : outcome
+  writeEntry(storage, entry)
+  if (erasedEntry !== undefined) {
+    storage.kv.delete(erasedKey(userId))
+  }
+
+  return entry
+}
+
+/**
+ * Takes the user out of the directory, but keeps what is needed to refuse their old tokens and
+ * keys. Returns all identities that the user has had.
+ */
+export function eraseEntry(storage: DurableObjectStorage, userId: string): readonly PeerId[] {
+  const { entry, tokensValidFromMs } = readUserState(storage, userId)
+  if (entry !== undefined) {
+    const { note: _, ...remains } = entry
+    storage.kv.put(erasedKey(userId), remains)
+    storage.kv.put(earlyRevocationKey(userId), tokensValidFromMs)
+    storage.kv.delete(entryKey(userId))
+  }
+
+  const erasedEntry = readErasedEntry(storage, userId)
+  return erasedEntry === undefined ? [] : [erasedEntry.id, ...erasedEntry.previousIds]
 }
 
 /**

@@ -32,7 +32,7 @@ import {
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
-import { readEntry, readUserState, storeEnrolment, storeRevocation } from './entries.ts'
+import { eraseEntry, readEntry, readErasedEntry, readUserState, storeEnrolment, storeRevocation } from './entries.ts'
 import { changeLogins, readLogins, writeLogins } from './logins.ts'
 import { type ObjectBindings, SocketIndex } from './socket-index.ts'
 
@@ -55,6 +55,16 @@ class DirectoryShard implements DirectoryService {
     return readEntry(this.#storage, userId)
   }
 
+  owner(userId: string): UserEntry | undefined {
+    const entry = this.entry(userId)
+    if (entry !== undefined) {
+      return entry
+    }
+
+    const erasedEntry = readErasedEntry(this.#storage, userId)
+    return erasedEntry && { ...erasedEntry, isErased: true }
+  }
+
   /** Returns the user's entry, and which of the user's tokens have been revoked. */
   userState(userId: string): UserState {
     return readUserState(this.#storage, userId)
@@ -63,6 +73,12 @@ class DirectoryShard implements DirectoryService {
   /** Creates the user's entry, or replaces the identity in it. */
   enrol(applicant: Applicant, request: Omit<EnrolRequest, 'device'>): UserEntry | EnrolRefusal {
     return storeEnrolment(this.#storage, applicant, request)
+  }
+
+  /** Call this only after a revocation has reached all objects with the user's sockets. */
+  eraseUser(userId: string): readonly PeerId[] {
+    this.#sockets.forget(userId)
+    return eraseEntry(this.#storage, userId)
   }
 
   // ---- identities -------------------------------------------------------------------------------
@@ -75,21 +91,29 @@ class DirectoryShard implements DirectoryService {
   /** The first claim wins. Returns the id of the user whose claim stands. */
   claim(id: PeerId, userId: string, publishedKeys?: string): string {
     const claimant = this.claimant(id)
-    if (claimant !== undefined) {
+    if (claimant !== undefined && claimant !== userId) {
       return claimant
     }
 
-    if (publishedKeys !== undefined) {
+    // An erased user's claim stands, but the keys are published again when the user returns.
+    if (publishedKeys !== undefined && this.publishedKeys(id) === undefined) {
       this.#put(`keys/${id}`, publishedKeys)
     }
 
-    this.#put(`peer/${id}`, userId)
+    if (claimant === undefined) {
+      this.#put(`peer/${id}`, userId)
+    }
+
     return userId
   }
 
   /** Returns the identity's signed public keys, in base64url. */
   publishedKeys(id: PeerId): string | undefined {
     return this.#storage.kv.get(`keys/${id}`)
+  }
+
+  deletePublishedKeys(id: PeerId): void {
+    this.#storage.kv.delete(`keys/${id}`)
   }
 
   /** A guest is an identity whose token names no user. */

@@ -104,6 +104,11 @@ export class SocketIndex {
     return answers.filter((answer) => answer === 'unreachable').length
   }
 
+  /** Deletes the user's list. A socket that renews its lease puts its object back on it. */
+  forget(userId: string): void {
+    this.#kv.delete(socketsKey(userId))
+  }
+
   /** Calls the objects, and drops those that have no socket. An unreachable one stays listed. */
   async #survey(
     userId: string,

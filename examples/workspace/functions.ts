@@ -7,6 +7,7 @@
 // `npx waypost wrangler secret put NAME --name my-app`.
 import { type Context, Hono } from 'hono'
 import { getSignedCookie, setSignedCookie } from 'hono/cookie'
+import { csrf } from 'hono/csrf'
 import { createBackend } from 'waypost/server'
 import { BOT, type Card, person, ROOM, TEAM } from './team.ts'
 
@@ -22,6 +23,9 @@ const LOGIN_SECONDS = 30 * 24 * 3600
 const USER_IDS = TEAM.map(({ id }) => id)
 
 const app = new Hono<{ Bindings: Env }>().basePath('/api')
+
+// Without this, a form on another site could sign a visitor in as someone else.
+app.use(csrf())
 
 app.post('/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()

@@ -18,7 +18,11 @@ export interface UserState extends Revocations {
 /** The calls to the shard of a user id. */
 interface UserService {
   entry(userId: string): UserEntry | undefined
+  /** Like `entry`, but also finds an erased user, whose keys nobody else may use. */
+  owner(userId: string): UserEntry | undefined
   userState(userId: string): UserState
+  /** Erases the user's entry. Returns all identities that the user has had, also when repeated. */
+  eraseUser(userId: string): readonly PeerId[]
   /** Creates the user's entry, or replaces the identity in it. */
   enrol(applicant: Applicant, request: Omit<EnrolRequest, 'device'>): UserEntry | EnrolRefusal
   /** `isKeyExposed` means that someone who is losing access still has the identity's key. */
@@ -43,6 +47,7 @@ interface IdentityService {
   claim(id: PeerId, userId: string, publishedKeys?: string): string
   /** Returns the identity's signed public keys, in base64url. */
   publishedKeys(id: PeerId): string | undefined
+  deletePublishedKeys(id: PeerId): void
   /** Returns true if this identity has enrolled with a token that names no user. */
   isGuest(id: PeerId): boolean
   addGuest(id: PeerId): void

@@ -37,6 +37,8 @@ export interface UserEntry extends UserRecord {
   readonly replacedAtMs?: number
   /** Maps each of `previousIds` to the time at which it was replaced, by the same clock. */
   readonly retiredAtMs?: Readonly<Record<string, number>>
+  /** Set if this is only what remains of an erased user, which no lookup may reveal. */
+  readonly isErased?: true
 }
 
 export interface EnrolRequest {

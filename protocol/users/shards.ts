@@ -26,7 +26,7 @@ export function directoryShard(env: ServiceEnv, network: string, key: string) {
   return serviceClient<DirectoryService>(env, 'users', shardName(network, key))
 }
 
-/** Resolves to the entry of the user who has this peer id, or had it earlier. */
+/** Resolves to the entry of the user who has or had this peer id, even of an erased one. */
 export function findOwner(
   env: ServiceEnv,
   network: string,
@@ -43,7 +43,7 @@ function readEntry(env: ServiceEnv, network: string, userId: string | undefined)
     return undefined
   }
 
-  return directoryShard(env, network, userId).entry(userId)
+  return directoryShard(env, network, userId).owner(userId)
 }
 
 /** A claim counts only if the user's own entry lists the same peer id. */

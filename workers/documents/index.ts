@@ -6,6 +6,7 @@ import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { offeredJoin } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/join-request.ts'
 import { valuesWithPrefix } from '../../protocol/core/wire/subprotocols.ts'
@@ -59,6 +60,10 @@ export const documents: EdgeFeature = {
     }),
     ...attachmentRoutes(DOCUMENT_ROUTE),
     ...shareRoutes,
+  },
+  // The catalogue is the only document that the edge can find from an identity.
+  async eraseIdentity(c, peer) {
+    await getLog(c, { id: await deriveCatalogueId(parsePeerId(peer)) }).erase()
   },
 }
 

@@ -23,6 +23,7 @@ export interface LogStub extends RoomStub {
   mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
   putShare(share: Share, payer: Payer): Promise<boolean>
   deleteShares(document: string, sender?: string): Promise<void>
+  erase(): Promise<void>
 }
 
 interface Bindings extends Env {

@@ -6,6 +6,7 @@
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
+import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import { deviceName } from '../../protocol/mail/mailbox/device-name.ts'
 import {
   type DeviceRemoval,
@@ -139,6 +140,13 @@ function whoRemoves(c: EdgeContext): DeviceRemoval['removedBy'] {
   }
 
   return c.get('userId') === undefined ? 'peer-without-login' : 'user-on-other-device'
+}
+
+/** We try every slot, because an interrupted erasure may have deleted the roster already. */
+export async function eraseMailboxes(c: EdgeContext, owner: PeerId): Promise<void> {
+  for (let slot = 0; slot < MAIL_DEVICES_MAX; slot++) {
+    await getMailboxInSlot(c, owner, slot).erase()
+  }
 }
 
 /** The operations that the users feature calls. */

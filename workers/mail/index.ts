@@ -3,7 +3,7 @@
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
 import { withDeviceCheck } from './access.ts'
-import { devices } from './devices.ts'
+import { devices, eraseMailboxes } from './devices.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'
 import { pushRoutes } from './push-routes.ts'
@@ -16,6 +16,7 @@ export const mail: EdgeFeature = {
   name: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
   devices,
+  eraseIdentity: eraseMailboxes,
   settings: PUSH_SETTINGS,
   routes: Object.fromEntries(routes.map(([name, route]) => [name, withDeviceCheck(route)])),
 }

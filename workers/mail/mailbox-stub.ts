@@ -56,6 +56,8 @@ export interface MailboxStub extends LeaseStub {
    * same enrolment time does nothing, so that it does not delete the new device's own mail.
    */
   clearFor(enrolledAtMs: number): Promise<void>
+  /** Closes the owner's socket, and leaves the object as if it had never been used. */
+  erase(): Promise<void>
 
   // ---- the roster, which only the mailbox in slot 0 has
   roster(): Promise<DeviceRoster>

@@ -12,7 +12,7 @@ import { hasEnded } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
-import { getDirectoryShard, revokeAccess } from '../users/index.ts'
+import { eraseUser, getDirectoryShard, revokeAccess } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })
 const BODY_BYTES_MAX = 4_096
@@ -55,6 +55,7 @@ const SignOutEverywhereBody = s.object({
   nowMs: s.ms,
   isByServer: s.described('False if one of the logins has asked for this', s.flag),
 })
+const EraseBody = s.object({ userId, loginsUntilMs: s.ms, nowMs: s.ms })
 const UserBody = s.object({ userId, nowMs: s.ms })
 
 export const loginRoutes: Routes = {
@@ -92,6 +93,13 @@ export const loginRoutes: Routes = {
     body: s.json('The user', UserBody),
     responses: { 200: s.json('The earlier tokens are refused', s.object({})) },
     handler: revoke,
+  },
+  'POST /v1/server/erase-user': {
+    ...revocationOptions,
+    summary: "End a user's access, and erase their devices, mail and entry in the directory",
+    body: s.json('The user, and the time of the last login to end', EraseBody),
+    responses: { 200: s.json('The user is erased', s.object({})) },
+    handler: erase,
   },
 }
 
@@ -147,6 +155,13 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
 async function revoke(c: EdgeContext): Promise<Response> {
   const { userId, nowMs } = getBody(c, UserBody)
   await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: justAfter(nowMs) })
+
+  return c.json({})
+}
+
+async function erase(c: EdgeContext): Promise<Response> {
+  const { userId, loginsUntilMs, nowMs } = getBody(c, EraseBody)
+  await eraseUser(c, { userId, loginsUntilMs, beforeMs: justAfter(nowMs) })
 
   return c.json({})
 }

@@ -8,7 +8,7 @@ import { KEYS_LENGTH } from '../../protocol/users/published-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
-import { enrolWithoutDevice, isEnrolled } from '../users/index.ts'
+import { enrolWithoutDevice, isEnrolled, isErased } from '../users/index.ts'
 
 const query = { network: s.networkName }
 const userId = s.text({ maxLength: 512 })
@@ -31,10 +31,18 @@ export const userRoutes: Routes = {
     query,
     body: s.json("The user's identity, and its signed public keys", NewUser),
     bytesMax: 2 * KEYS_LENGTH,
-    responses: { 200: s.json('The user is in the directory', s.object({})) },
+    responses: {
+      200: s.json('The user is in the directory, unless erased', s.object({ isErased: s.flag })),
+    },
     async handler(c) {
-      await enrolWithoutDevice(c, getBody(c, NewUser))
-      return c.json({})
+      // Only a new login brings an erased user back, and not a message that is addressed to them.
+      const user = getBody(c, NewUser)
+      if (await isErased(c, user.userId)) {
+        return c.json({ isErased: true })
+      }
+
+      await enrolWithoutDevice(c, user)
+      return c.json({ isErased: false })
     },
   },
 }

@@ -87,7 +87,7 @@ async function findByPeer(
 ): Promise<Answer> {
   // A peer without a user is either a guest, or not in the directory yet.
   const entry = await findOwnerEntry(c, peer)
-  if (entry === undefined) {
+  if (entry === undefined || entry.isErased) {
     return mayNameOwner ? { isGuest: await getDirectoryShard(c, peer).isGuest(peer) } : {}
   }
 

@@ -30,6 +30,7 @@ type RevocationDetails =
   | { readonly reason: 'identity-replaced' }
   /** The application's server has revoked the tokens, but lets the logins fetch new ones. */
   | { readonly reason: 'user-revoked' }
+  | { readonly reason: 'user-erased' }
 
 export type Revocation = RevocationDetails & {
   readonly userId: string
@@ -117,5 +118,8 @@ function getConsequences(revocation: Revocation): Consequences {
 
     case 'user-revoked':
       return { isKeyExposed: true, refill: { cause: 'tokens' } }
+
+    case 'user-erased':
+      return { isKeyExposed: true }
   }
 }

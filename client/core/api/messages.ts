@@ -102,8 +102,9 @@ export interface MailReceipt {
   readonly userId?: string | undefined
   /**
    * `delivered` means that the peer's device has the message, and `handled` that a listener has
-   * finished with it, whether or not a person has seen it. `failed` means that it was refused, and
-   * `expired` that no device had confirmed it when its `ttlMs` ended.
+   * finished with it, whether or not a person has seen it. `failed` means that it could not be
+   * sent, or that all of the peer's devices refused it. `expired` means that no device had
+   * confirmed it when its `ttlMs` ended, or when the last one signed out.
    */
   readonly state: 'delivered' | 'handled' | 'failed' | 'expired'
   /** Why the message has `failed`. A receipt from an earlier page load lacks it. */

@@ -49,6 +49,13 @@ export class DeviceProgress {
     return Math.max(this.mailbox.storedThrough, this.#acknowledgedThrough)
   }
 
+  /** The last message that the device may have, whether or not it has told us. */
+  get maybeReachedThrough(): number {
+    const { maybeStoredThrough, putInFlight } = this.mailbox
+    const maybeMailedThrough = Math.max(maybeStoredThrough, putInFlight?.carriesThrough ?? 0)
+    return Math.max(this.reachedThrough, this.#maybeReceivedThrough, maybeMailedThrough)
+  }
+
   /** Returns true if the device lacks this message, and is likely to get it soon. */
   isWorthWaitingFor(messageNumber: number): boolean {
     return messageNumber > this.reachedThrough && !this.mailbox.isFailing

@@ -16,6 +16,7 @@
 // 3. A message that has left this device expires only after we have checked our mailbox for its
 //    acknowledgement.
 // 4. A message that a mailbox has accepted never goes to another identity.
+// 5. A message that a device may have handled is never `failed`.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { MIB, NEVER } from '../../core/base/units.ts'
@@ -276,6 +277,11 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       for (const message of sequence.messages) {
         if (fits()) {
           return true
+        }
+
+        // One device has refused this message, and it stays until we know its outcome.
+        if (message.state === 'sent' && message.refusedBy.length > 0) {
+          continue
         }
 
         // Messages are delivered in order, so we stop at a sequence's first undelivered one.

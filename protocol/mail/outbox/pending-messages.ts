@@ -4,21 +4,27 @@
 //   queued      It is only in the outbox.
 //   sent        It is in the recipient's mailboxes. A live connection skips this state.
 //   delivered   One of the recipient's devices has acknowledged it.
-//   finished    The recipient's application has handled or refused it.
+//   handled     The application on one of those devices has handled it.
+//
+// Devices may run different versions of the application, so one device's refusal decides nothing.
+// The message fails only when all of them have refused it.
 //
 // A message can expire until it is delivered. Its plaintext is erased once no device needs it, and
-// the message is deleted once it is also finished. A name that ends in `Through` is the number of
+// the message is deleted once it is also handled. A name that ends in `Through` is the number of
 // the last message that it covers. All times are wall-clock times.
 
 import { NEVER } from '../../core/base/units.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findStatus, type MessageStatus, type StatusRange } from '../acknowledgement.ts'
-import { MAIL_TTL_MS } from '../limits.ts'
+import { MAIL_DEVICES_MAX, MAIL_TTL_MS } from '../limits.ts'
 import type { Path } from '../path.ts'
 import { EXPIRED, REFUSED } from './failures.ts'
 import { type Failure, hasBeenDelivered, type OutboxEffect, type OutboxMessage } from './types.ts'
 
 /** How long after its expiry a delivered message can still be reported as handled. */
 const HANDLED_WAIT_MS = MAIL_TTL_MS
+/** A recipient can invent devices. We ignore further refusals, so the message then cannot fail. */
+const REFUSALS_MAX = 2 * MAIL_DEVICES_MAX
 
 /** What `review` needs to know about the sending of these messages. */
 interface Progress {
@@ -30,6 +36,17 @@ interface Progress {
   readonly confirmableThrough: number
   /** We have seen all acknowledgements that reached our mailbox before this date. */
   readonly acksCompleteDateMs: number
+  /** Returns true if every device that has or will get the message has refused it. */
+  isRefusedByAll(message: OutboxMessage): boolean
+}
+
+/** What one device has reported. */
+interface DeviceReport {
+  readonly device: PeerId
+  readonly ranges: readonly StatusRange[]
+  /** The report counts only for these messages. */
+  readonly acknowledgedThrough: number
+  readonly via: Path
 }
 
 export class PendingMessages {
@@ -126,40 +143,42 @@ export class PendingMessages {
     this.#emit({ kind: 'resolveSend', id: message.id, via: 'mailbox' })
   }
 
-  fail(message: OutboxMessage, failure: Failure): void {
-    this.#emit({ kind: 'receipt', message, state: 'failed', failure })
+  giveUp(message: OutboxMessage, state: 'failed' | 'expired', failure: Failure): void {
+    this.#emit({ kind: 'receipt', message, state, failure })
     this.delete(message)
   }
 
   // ---- acknowledgements -------------------------------------------------------------------------
 
-  /** Applies the statuses that a device has reported, for the messages up to `lastNumber`. */
-  acknowledge(ranges: readonly StatusRange[], lastNumber: number, via: Path): void {
+  acknowledge(report: DeviceReport): void {
     for (const message of this) {
-      if (message.number > lastNumber) {
+      if (message.number > report.acknowledgedThrough) {
         break
       }
 
-      const status = findStatus(ranges, message.number)
-      if (status !== undefined && message.state !== 'finished') {
-        this.#applyStatus(message, status, via)
+      const status = findStatus(report.ranges, message.number)
+      if (status !== undefined && message.state !== 'handled') {
+        this.#applyStatus(message, status, report)
       }
     }
   }
 
   /** One acknowledgement can move a message through several states, and each is reported. */
-  #applyStatus(message: OutboxMessage, status: MessageStatus, via: Path): void {
+  #applyStatus(message: OutboxMessage, status: MessageStatus, { device, via }: DeviceReport): void {
     // `skipped` only says that the device no longer waits for the message.
     if (status === 'skipped') {
       return
     }
 
+    // An acknowledgement can be repeated, or be overtaken by a later one.
+    const hasRefused = message.refusedBy.includes(device)
     const isRepeat = status === 'delivered' && message.state === 'delivered'
-    if (isRepeat) {
+    if (isRepeat || (hasRefused && status !== 'handled')) {
       return
     }
 
     if (message.state === 'queued') {
+      message.state = 'sent'
       this.#emit({ kind: 'resolveSend', id: message.id, via })
     }
 
@@ -170,13 +189,12 @@ export class PendingMessages {
 
       case 'handled':
         this.#markDelivered(message)
-        message.state = 'finished'
+        message.state = 'handled'
         this.#emit({ kind: 'receipt', message, state: 'handled' })
         break
 
       case 'refused':
-        message.state = 'finished'
-        this.#emit({ kind: 'receipt', message, state: 'failed', failure: REFUSED })
+        message.refusedBy = [...message.refusedBy, device].slice(0, REFUSALS_MAX)
     }
 
     this.#save(message)
@@ -194,19 +212,21 @@ export class PendingMessages {
   /**
    * Releases what is no longer needed, expires the messages that are due, and updates
    * `nextReviewDateMs` and `needsAckFetch`. Each message that stays queued is passed to `onQueued`,
-   * which may call `markSent` or `fail`.
+   * which may call `markSent` or `giveUp`.
    */
   review(progress: Progress, onQueued: (message: OutboxMessage) => void): void {
     this.#nextReviewDateMs = NEVER
     this.#needsAckFetch = false
 
     for (const message of this) {
-      if (isNeededByDevices(message, progress)) {
+      if (message.state !== 'handled' && progress.isRefusedByAll(message)) {
+        this.giveUp(message, 'failed', REFUSED)
+      } else if (isNeededByDevices(message, progress)) {
         this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, message.expiresAtMs)
         if (message.state === 'queued') {
           onQueued(message)
         }
-      } else if (message.state === 'finished') {
+      } else if (message.state === 'handled') {
         this.delete(message)
       } else {
         this.#releasePlaintext(message)
@@ -240,11 +260,11 @@ export class PendingMessages {
     }
 
     // If the message was delivered, the lack of a `handled` receipt is not a failure.
-    if (!isDelivered) {
-      this.#emit({ kind: 'receipt', message, state: 'expired', failure: EXPIRED })
+    if (isDelivered) {
+      this.delete(message)
+    } else {
+      this.giveUp(message, 'expired', EXPIRED)
     }
-
-    this.delete(message)
   }
 
   #erasePlaintext(message: OutboxMessage): void {

@@ -15,6 +15,7 @@ import type {
   AckReceived,
   DeviceInput,
   Listing,
+  OutboxMessage,
   OutboxOptions,
   PutEnded,
   SequenceRecord,
@@ -39,6 +40,7 @@ export class RecipientDevices {
   readonly #recipient: PeerId
   readonly #messages: Messages
   readonly #options: OutboxOptions
+  #maybeOnRemovedThrough = 0
 
   constructor(record: SequenceRecord, messages: Messages, options: OutboxOptions) {
     this.list = new DeviceListStatus(record)
@@ -74,6 +76,26 @@ export class RecipientDevices {
   /** True if all mailboxes have refused the message, and it can arrive in no other way. */
   isUndeliverable(messageNumber: number): boolean {
     return this.all.every((device) => device.isUndeliverable(messageNumber))
+  }
+
+  /** True if a device that has left the list may have handled the message without telling us. */
+  mayHaveReachedRemovedDevice(messageNumber: number): boolean {
+    return messageNumber <= this.#maybeOnRemovedThrough
+  }
+
+  /** True if all devices have got the message, and none is left that may yet handle it. */
+  isRefusedByAll({ number, refusedBy }: OutboxMessage): boolean {
+    if (refusedBy.length === 0 || this.mayHaveReachedRemovedDevice(number)) {
+      return false
+    }
+
+    // The keys show to which devices we have sent it. The placeholder for the next login is left
+    // out, because the device that takes its place answers for itself.
+    const sentTo = this.ackKeys.all
+      .filter(({ device, confirmsThrough }) => confirmsThrough >= number && device !== this.#recipient)
+      .map(({ device }) => device)
+
+    return number <= this.onAllDevicesThrough && sentTo.every((id) => refusedBy.includes(id))
   }
 
   /**
@@ -134,9 +156,9 @@ export class RecipientDevices {
 
   /**
    * Each device acknowledges with a key of its own, which we have sent along with the messages.
-   * Returns the last message that this acknowledgement confirms, or undefined for an unknown key.
+   * Returns the device and the last message that it confirms, or undefined for an unknown key.
    */
-  onAckReceived({ ackKey, ranges, hasGap, via }: AckReceived, nowMs: number): number | undefined {
+  onAckReceived({ ackKey, ranges, hasGap, via }: AckReceived, nowMs: number) {
     const key = this.ackKeys.all.find(({ secret }) => secret === ackKey)
     if (key === undefined) {
       return undefined
@@ -151,7 +173,13 @@ export class RecipientDevices {
       device?.onGapReported(nowMs)
     }
 
-    return acknowledgedThrough
+    // A refused message fails only once we know that the recipient has no further device.
+    const lastRefused = ranges.findLast(({ status }) => status === 'refused')?.through ?? 0
+    if (Math.min(lastRefused, acknowledgedThrough) > this.list.record.listedThrough) {
+      this.list.markStale()
+    }
+
+    return { device: key.device, acknowledgedThrough }
   }
 
   /** Handles the end of a request to store messages in a device's mailbox. */
@@ -251,6 +279,11 @@ export class RecipientDevices {
 
     const retiredKeys = this.ackKeys.retireAll(trustedThrough)
     this.#devices.delete(removed.id)
+
+    if (!this.isNextLoginPlaceholder(removed)) {
+      const { maybeReachedThrough } = removed
+      this.#maybeOnRemovedThrough = Math.max(this.#maybeOnRemovedThrough, maybeReachedThrough)
+    }
 
     // If a device can no longer confirm all that we have mailed it, we resend that with a new key.
     for (const key of retiredKeys) {

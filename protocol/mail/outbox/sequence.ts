@@ -102,7 +102,7 @@ export class OutboxSequence {
   /** Gives the message the next number, but none below `numberMin`. */
   add(message: NewMessage, numberMin: number, nowMs: number): void {
     const number = Math.max(this.messages.newestNumber + 1, numberMin)
-    this.messages.add({ ...message, number, state: 'queued', hasPlaintext: true })
+    this.messages.add({ ...message, number, state: 'queued', hasPlaintext: true, refusedBy: [] })
     this.#lastAddedDateMs = this.#context.toDateMs(nowMs)
 
     this.devices.onMessageAdded()
@@ -183,9 +183,9 @@ export class OutboxSequence {
   }
 
   #onAckReceived(ack: AckReceived, nowMs: number): void {
-    const acknowledgedThrough = this.devices.onAckReceived(ack, nowMs)
-    if (acknowledgedThrough !== undefined) {
-      this.messages.acknowledge(ack.ranges, acknowledgedThrough, ack.via)
+    const confirmation = this.devices.onAckReceived(ack, nowMs)
+    if (confirmation !== undefined) {
+      this.messages.acknowledge({ ...confirmation, ranges: ack.ranges, via: ack.via })
     }
   }
 
@@ -198,6 +198,7 @@ export class OutboxSequence {
       onAllDevicesThrough: this.devices.onAllDevicesThrough,
       confirmableThrough: this.devices.ackKeys.confirmableThrough,
       acksCompleteDateMs,
+      isRefusedByAll: (message: OutboxMessage) => this.devices.isRefusedByAll(message),
     }
     this.messages.review(progress, (message) => this.#reviewQueued(message))
   }
@@ -214,14 +215,20 @@ export class OutboxSequence {
     // If the message is undeliverable, all mailboxes have refused it. We report the first reason.
     const refusal = devices[0]?.mailbox.refusal
     if (refusal !== undefined && !list.isStale && this.devices.isUndeliverable(message.number)) {
-      this.messages.fail(message, refusal.failure)
+      this.#fail(message, refusal.failure)
     }
   }
 
   #failQueuedIf(isAffected: (message: OutboxMessage) => boolean, failure: Failure): void {
     for (const message of this.messages.queued.filter(isAffected)) {
-      this.messages.fail(message, failure)
+      this.#fail(message, failure)
     }
+  }
+
+  /** `failed` promises that no device has handled the message, whereas `expired` leaves it open. */
+  #fail(message: OutboxMessage, failure: Failure): void {
+    const mayBeHandled = this.devices.mayHaveReachedRemovedDevice(message.number)
+    this.messages.giveUp(message, mayBeHandled ? 'expired' : 'failed', failure)
   }
 
   // ---- step 3: sending --------------------------------------------------------------------------

@@ -19,8 +19,8 @@ import type { DeviceListRecord } from './device-list.ts'
 
 /**
  * What the application is told about a message. `delivered` and `handled` report progress. A
- * message has `failed` if it could not be sent or was refused, and has `expired` if it ran out of
- * time before it was delivered.
+ * message has `failed` if it could not be sent or every device has refused it. It has `expired` if
+ * we have given up waiting for an answer, so it may nevertheless have arrived.
  */
 export type ReceiptState = 'delivered' | 'handled' | 'failed' | 'expired'
 
@@ -51,12 +51,12 @@ export interface NewMessage {
 export type MessageState =
   /** It has not reached the recipient's mailboxes yet. */
   | 'queued'
-  /** It is in the mailboxes. */
+  /** It is in the mailboxes, or has reached only devices that refused it. */
   | 'sent'
   /** A device has acknowledged it. */
   | 'delivered'
-  /** The recipient's application has handled or refused it. */
-  | 'finished'
+  /** The application on one of the devices has handled it. */
+  | 'handled'
 
 export interface OutboxMessage extends NewMessage {
   /** Its position in its sequence. */
@@ -64,10 +64,12 @@ export interface OutboxMessage extends NewMessage {
   state: MessageState
   /** False once no device needs the message any more, and its plaintext has been erased. */
   hasPlaintext: boolean
+  /** The devices that have refused it. Another device may still handle it. */
+  refusedBy: readonly PeerId[]
 }
 
 export function hasBeenDelivered({ state }: OutboxMessage): boolean {
-  return state === 'delivered' || state === 'finished'
+  return state === 'delivered' || state === 'handled'
 }
 
 /** How far a sequence has got at one device. */
