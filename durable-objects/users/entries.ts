@@ -28,7 +28,10 @@ export function readEntry(storage: DurableObjectStorage, userId: string): UserEn
   return storage.kv.get(entryKey(userId))
 }
 
-export function readErasedEntry(storage: DurableObjectStorage, userId: string): UserEntry | undefined {
+export function readErasedEntry(
+  storage: DurableObjectStorage,
+  userId: string,
+): UserEntry | undefined {
   return storage.kv.get(erasedKey(userId))
 }
 

@@ -32,7 +32,14 @@ import {
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
-import { eraseEntry, readEntry, readErasedEntry, readUserState, storeEnrolment, storeRevocation } from './entries.ts'
+import {
+  eraseEntry,
+  readEntry,
+  readErasedEntry,
+  readUserState,
+  storeEnrolment,
+  storeRevocation,
+} from './entries.ts'
 import { changeLogins, readLogins, writeLogins } from './logins.ts'
 import { type ObjectBindings, SocketIndex } from './socket-index.ts'
 

@@ -56,7 +56,7 @@ it("ends a user's access, and erases their devices, mail, list of documents and 
   expect(await codeOf(phone.connect())).toBe('signed-out')
 
   const bob = await (await loggedIn(newUser('bob'))).connect()
-  expect(await codeOf(bob.channel('dm').send('hi', { to: { userId: eveId } }))).toBe('not-found')
+  expect(await codeOf(bob.channel('dm').send('hi', { to: { userId: eveId } }))).toBe('user-unknown')
   expect(await codeOf(ada.channel('dm').send('hi', { to: { userId: eveId } }))).not.toBe('none')
   expect(await mailboxRows(eve)).toBe(0)
 
@@ -102,9 +102,9 @@ it('does not add an erased user again because somebody writes to them', async ()
 
   const ada = await (await loggedIn(newUser('ada'), { knownUsers: [eveId] })).connect()
   const to = { userId: eveId }
-  expect(await codeOf(backend().send('dm', 'hi', { to }))).toBe('not-found')
-  expect(await codeOf(backend().addUsers([eveId]))).toBe('not-found')
-  expect(await codeOf(ada.channel('dm').send('hi', { to }))).toBe('not-found')
+  expect(await codeOf(backend().send('dm', 'hi', { to }))).toBe('user-unknown')
+  expect(await codeOf(backend().addUsers([eveId]))).toBe('user-unknown')
+  expect(await codeOf(ada.channel('dm').send('hi', { to }))).toBe('user-unknown')
 })
 
 it('rejects if a mailbox fails, and finishes when it is repeated, also for a replaced identity', async () => {

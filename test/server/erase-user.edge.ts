@@ -47,7 +47,9 @@ export default {
     }
 
     if (pathname === '/mailbox-rows') {
-      const counting = Array.from({ length: MAIL_DEVICES_MAX }, (_, slot) => mailbox(slot).countRows())
+      const counting = Array.from({ length: MAIL_DEVICES_MAX }, (_, slot) =>
+        mailbox(slot).countRows(),
+      )
       return Response.json((await Promise.all(counting)).reduce((sum, count) => sum + count))
     }
 

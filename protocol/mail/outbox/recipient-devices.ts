@@ -92,7 +92,9 @@ export class RecipientDevices {
     // The keys show to which devices we have sent it. The placeholder for the next login is left
     // out, because the device that takes its place answers for itself.
     const sentTo = this.ackKeys.all
-      .filter(({ device, confirmsThrough }) => confirmsThrough >= number && device !== this.#recipient)
+      .filter(
+        ({ device, confirmsThrough }) => confirmsThrough >= number && device !== this.#recipient,
+      )
       .map(({ device }) => device)
 
     return number <= this.onAllDevicesThrough && sentTo.every((id) => refusedBy.includes(id))
