@@ -227,8 +227,12 @@ export class OutboxSequence {
 
   /** `failed` promises that no device has handled the message, whereas `expired` leaves it open. */
   #fail(message: OutboxMessage, failure: Failure): void {
-    const mayBeHandled = this.devices.mayHaveReachedRemovedDevice(message.number)
-    this.messages.giveUp(message, mayBeHandled ? 'expired' : 'failed', failure)
+    if (this.devices.mayHaveReachedRemovedDevice(message.number)) {
+      const hint = 'The message may have arrived on a device that has since left.'
+      this.messages.giveUp(message, 'expired', { ...failure, hint })
+    } else {
+      this.messages.giveUp(message, 'failed', failure)
+    }
   }
 
   // ---- step 3: sending --------------------------------------------------------------------------
