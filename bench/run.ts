@@ -20,6 +20,7 @@ import { scaling } from './scaling.ts'
 import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicFanOut } from './topics.ts'
+import { slowUplink } from './uplink.ts'
 
 /** The scenarios that users meet. They run by default, and all goals belong to them. */
 const HEADLINE: readonly Benchmark[] = [
@@ -28,6 +29,7 @@ const HEADLINE: readonly Benchmark[] = [
   script,
   reopening,
   largeFile,
+  slowUplink,
   newcomer,
   coldStart,
   firstJoin,
