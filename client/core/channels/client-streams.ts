@@ -223,8 +223,10 @@ export class ClientStreams {
 
         // One lost message would corrupt every stream on the link, so these messages never time
         // out. Each stream has its own timeout instead.
-        await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
+        const via = await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
         this.#shaper?.countStreamData(link, 'sent', length)
+
+        return via
       },
       waitForBandwidth: (share, bytes) => this.#shaper?.waitForTurn(link, share, bytes),
       remote: new RemoteEndpoint(link, this.#client.links),

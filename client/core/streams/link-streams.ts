@@ -11,7 +11,7 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Share } from '../../../protocol/core/base/traffic.ts'
+import type { PathName, Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import {
@@ -40,8 +40,8 @@ export interface StreamsLink {
   /** Resolves to the number of bytes that a stream may write. Undefined if there is no limit. */
   readonly waitForBandwidth: (share: Share, bytes: number) => Promise<number> | undefined
   readonly isReachable: () => boolean
-  /** Resolves when the peer has the message. */
-  send(message: Uint8Array): Promise<unknown>
+  /** Resolves when the peer has the message, to the path that it took. */
+  send(message: Uint8Array): Promise<PathName>
   /** Called when the peer has opened a stream, which must then be accepted or refused. */
   onStream(stream: PeerStream): void
   dropped(reason: DropReason): void
@@ -201,7 +201,7 @@ export class LinkStreams {
     // The link rejects only when it discards its whole queue. That also leads to `failAll` or
     // `failAndDetach`, so the error needs no handling here.
     this.#lastSending = this.#link.send(message).then(
-      () => this.#runner.dispatch({ kind: 'settled', sendId }),
+      (via) => this.#runner.dispatch({ kind: 'settled', sendId, via }),
       () => {},
     )
   }

@@ -23,11 +23,6 @@ import {
  */
 const ACK_SPACING_MS = 10
 /**
- * Stream data is acknowledged less often, because no caller waits for these acknowledgements, and
- * sending one costs as much as sending a small message.
- */
-const STREAMS_ACK_SPACING_MS = 40
-/**
  * An acknowledgement is sent immediately once this number of bytes has arrived since the previous
  * one, so that a fast sender does not stall on a full window.
  */
@@ -169,9 +164,7 @@ export class IncomingLanes {
 
   /** Undefined if the lane needs no acknowledgement. */
   ackDueAtMs(lane: Lane): number | undefined {
-    return this.#pendingAcks.has(lane)
-      ? this.#acknowledgedAtMs[lane] + ackSpacingMs(lane)
-      : undefined
+    return this.#pendingAcks.has(lane) ? this.#acknowledgedAtMs[lane] + ACK_SPACING_MS : undefined
   }
 
   sendAckIfDue(lane: Lane, nowMs: number): void {
@@ -182,7 +175,7 @@ export class IncomingLanes {
       return
     }
 
-    const isEarly = nowMs - this.#acknowledgedAtMs[lane] < ackSpacingMs(lane)
+    const isEarly = nowMs - this.#acknowledgedAtMs[lane] < ACK_SPACING_MS
     if (isEarly && receiver.unacknowledgedBytes < ACK_AFTER_BYTES) {
       return
     }
@@ -199,10 +192,6 @@ export class IncomingLanes {
       this.#advertisedWindow[lane] = windowBytes
     }
   }
-}
-
-function ackSpacingMs(lane: Lane): number {
-  return lane === 'streams' ? STREAMS_ACK_SPACING_MS : ACK_SPACING_MS
 }
 
 function perLane<Value>(make: (lane: Lane) => Value): Record<Lane, Value> {

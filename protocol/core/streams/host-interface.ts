@@ -5,6 +5,7 @@
 // stream is identified by its number, and has a sending and a receiving half that end separately.
 
 import type { DropReason } from '../base/drops.ts'
+import type { PathName } from '../base/traffic.ts'
 import type { StreamRefusal } from './frames.ts'
 
 export type StreamsInput =
@@ -28,8 +29,8 @@ export type StreamsInput =
   | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
   /** A message has arrived on the streams lane. */
   | { readonly kind: 'message'; readonly message: Uint8Array }
-  /** The peer acknowledged a message on the streams lane. */
-  | { readonly kind: 'settled'; readonly sendId: number }
+  /** The peer acknowledged a message on the streams lane, which was last sent on the path `via`. */
+  | { readonly kind: 'settled'; readonly sendId: number; readonly via: PathName }
   /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
   /**

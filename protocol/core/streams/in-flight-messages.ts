@@ -1,12 +1,15 @@
 // Tracks the messages that the streams have given to their link, until the peer has acknowledged
 // them. That limits how much is queued in the link, and shows which streams are making progress.
 
+import type { PathName } from '../base/traffic.ts'
 import { eraseData } from './frames.ts'
 import { LANE_UNACKNOWLEDGED_BYTES_MAX, LANE_UNACKNOWLEDGED_MESSAGES_MAX } from './limits.ts'
+import { type Departure, Pacer } from './pacer.ts'
 import type { Stream } from './stream.ts'
 
 interface InFlightMessage {
   readonly bytes: Uint8Array
+  readonly departure: Departure
   /** One entry for each `open`, `data` or `end` frame in this message. */
   readonly senders: readonly Progress[]
 }
@@ -25,7 +28,7 @@ export class InFlightMessages {
   #anyAcknowledgedAtMs = NEVER_ACKNOWLEDGED
   readonly #progress = new WeakMap<Stream, Progress>()
   readonly #bySendId = new Map<number, InFlightMessage>()
-  #bytes = 0
+  #pacer = new Pacer()
   #lastSendId = 0
 
   get isEmpty(): boolean {
@@ -33,14 +36,18 @@ export class InFlightMessages {
   }
 
   get isHalfFull(): boolean {
-    return this.#bytes >= LANE_UNACKNOWLEDGED_BYTES_MAX / 2
+    return this.#pacer.bytesInFlight >= this.#bytesMax / 2
   }
 
   get isFull(): boolean {
     return (
       this.#bySendId.size >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
-      this.#bytes >= LANE_UNACKNOWLEDGED_BYTES_MAX
+      this.#pacer.bytesInFlight >= this.#bytesMax
     )
+  }
+
+  get #bytesMax(): number {
+    return Math.min(LANE_UNACKNOWLEDGED_BYTES_MAX, this.#pacer.windowBytes)
   }
 
   /**
@@ -66,11 +73,11 @@ export class InFlightMessages {
   /**
    * Records a message, and returns the send id with which the link will report its acknowledgement.
    */
-  add(bytes: Uint8Array, streams: readonly Stream[]): number {
+  add(bytes: Uint8Array, streams: readonly Stream[], nowMs: number): number {
     const senders = streams.map((stream) => this.#ensureProgress(stream))
     const sendId = ++this.#lastSendId
-    this.#bySendId.set(sendId, { bytes, senders })
-    this.#bytes += bytes.length
+    const departure = this.#pacer.onSent(bytes.length, nowMs)
+    this.#bySendId.set(sendId, { bytes, departure, senders })
 
     for (const progress of senders) {
       progress.inFlightCount++
@@ -79,14 +86,14 @@ export class InFlightMessages {
     return sendId
   }
 
-  onAcknowledged(sendId: number, nowMs: number): void {
+  onAcknowledged(sendId: number, via: PathName, nowMs: number): void {
     const message = this.#bySendId.get(sendId)
     if (message === undefined) {
       return
     }
 
     this.#bySendId.delete(sendId)
-    this.#bytes -= message.bytes.length
+    this.#pacer.onDelivered(message.departure, message.bytes.length, via, nowMs)
     this.#anyAcknowledgedAtMs = nowMs
 
     for (const progress of message.senders) {
@@ -109,6 +116,6 @@ export class InFlightMessages {
 
   clear(): void {
     this.#bySendId.clear()
-    this.#bytes = 0
+    this.#pacer = new Pacer()
   }
 }

@@ -37,8 +37,8 @@ export const QUEUED_REFUSALS_MAX = 1_024
 export const WINDOW_GROWTH_BYTES_MAX = 16 * MIB
 
 /**
- * Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and
- * further data waits in its stream.
+ * Maximum number of unacknowledged bytes in the lane, however fast the path is (see pacer.ts).
+ * This is enough to fill the link's window, and further data waits in its stream.
  */
 export const LANE_UNACKNOWLEDGED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
 

@@ -8,7 +8,8 @@
 //
 // Each side has a random *instance number*. When the peer's number changes, we know that the peer
 // has restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts
-// numbers the streams, and message-builder.ts decides what goes into each message.
+// numbers the streams, message-builder.ts decides what goes into each message, and pacer.ts how much
+// may be in flight.
 //
 // A message names the instances of its sender and its receiver. While we are unsure of the peer's
 // number, we address our messages to `ANY_INSTANCE`.
@@ -142,7 +143,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'settled':
         // The link has delivered one of our messages, which makes room in the lane.
-        return this.#inFlight.onAcknowledged(input.sendId, nowMs)
+        return this.#inFlight.onAcknowledged(input.sendId, input.via, nowMs)
 
       case 'abandoned':
         return this.#abandonAll()
@@ -459,7 +460,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#holdRemainderUntilMs = nowMs + COALESCE_MS
     }
 
-    const sendId = this.#inFlight.add(message, senders)
+    const sendId = this.#inFlight.add(message, senders, nowMs)
     this.#emit({ kind: 'send', sendId, message })
 
     for (const stream of drained) {

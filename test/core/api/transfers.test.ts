@@ -144,7 +144,7 @@ class Pair {
             }
           })
 
-          return queue
+          return queue.then(() => 'relay' as const)
         },
         waitForBandwidth: () => undefined,
         isReachable: () => this.state !== 'reconnecting',

@@ -27,6 +27,8 @@ export interface PathConditions {
   readonly loss: number
   /** The probability that a frame is duplicated. */
   readonly repeat: number
+  /** Each side's uplink. It drops a frame that would wait longer than `queueMs`. */
+  readonly uplink?: { readonly bytesPerMs: number; readonly queueMs: number }
 }
 
 export const GOOD_PATH: PathConditions = { delayMs: 20, jitterMs: 0, loss: 0, repeat: 0 }
@@ -40,7 +42,7 @@ export interface Delivered {
 export interface UpperProtocol {
   readonly lane: Lane
   deliver(data: Uint8Array): void
-  settled(sendId: number, outcome: string): void
+  settled(effect: Extract<LinkEffect, { readonly kind: 'settled' }>): void
 }
 
 /** One end of the link: its machine, and a record of everything that the machine has done. */
@@ -64,6 +66,8 @@ export class Side {
   holding: { lane: Lane; bytes: number }[] | undefined
   /** An optional protocol that runs on top of this link and receives all messages on one lane. */
   upper: UpperProtocol | undefined
+  /** When the uplink will have sent everything in its queue. */
+  uplinkFreeAtMs = 0
   #wakes = 0
   #wokenAtMs = 0
 
@@ -264,7 +268,7 @@ export class World {
 
       case 'settled':
         if (effect.sendId < 0) {
-          return side.upper?.settled(effect.sendId, effect.outcome)
+          return side.upper?.settled(effect)
         }
 
         if (side.outcomes.has(effect.sendId)) {
@@ -305,7 +309,18 @@ export class World {
       return
     }
 
-    const { delayMs, jitterMs, loss, repeat } = this.conditions[path]
+    const { delayMs, jitterMs, loss, repeat, uplink } = this.conditions[path]
+
+    let uplinkMs = 0
+    if (uplink !== undefined) {
+      const waitMs = Math.max(0, from.uplinkFreeAtMs - this.nowMs)
+      if (waitMs > uplink.queueMs) {
+        return
+      }
+
+      uplinkMs = waitMs + bytes.length / uplink.bytesPerMs
+      from.uplinkFreeAtMs = this.nowMs + uplinkMs
+    }
 
     // The frame is always sent once, and sometimes a second time.
     for (const chance of [1, repeat]) {
@@ -315,7 +330,7 @@ export class World {
 
       const breaks = this.#breaks[path]
       const copy = encode(frame)
-      this.#clock.after(delayMs + this.#random() * jitterMs, () => {
+      this.#clock.after(uplinkMs + delayMs + this.#random() * jitterMs, () => {
         if (breaks === this.#breaks[path]) {
           this.dispatch(this.other(from), { kind: 'frame', path, bytes: copy })
         }

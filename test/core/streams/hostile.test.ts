@@ -111,7 +111,7 @@ describe('a peer that fills all windows', () => {
             break
           }
 
-          learn(victim.machine.receive({ kind: 'settled', sendId: sendIds }, 0))
+          learn(victim.machine.receive({ kind: 'settled', sendId: sendIds, via: 'relay' }, 0))
         }
 
         turns = 0
@@ -168,7 +168,7 @@ describe('a peer that opens streams endlessly', () => {
     }
 
     expect(sent).toBeLessThanOrEqual(LANE_UNACKNOWLEDGED_MESSAGES_MAX)
-    const next = of(victim.machine.receive({ kind: 'settled', sendId: 1 }, 0), 'send')
+    const next = of(victim.machine.receive({ kind: 'settled', sendId: 1, via: 'relay' }, 0), 'send')
     const refusals = next.flatMap(({ message }) => decodeStreams(message).frames)
     expect(refusals.length).toBeLessThanOrEqual(QUEUED_REFUSALS_MAX)
     expect(bytes).toBeLessThan(LANE_UNACKNOWLEDGED_MESSAGES_MAX * STREAMS_MESSAGE_BYTES_MAX)

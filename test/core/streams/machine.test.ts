@@ -75,7 +75,7 @@ describe('a stream', () => {
   it('sends the remainder of a large write together with the next write, or after a millisecond', () => {
     const id = opened(a)
     a.writes(id, 1_000_000)
-    streams.world.after(3_000)
+    streams.world.after(1_000)
     a.sizes.length = 0
 
     for (let i = 0; i < 4; i++) {

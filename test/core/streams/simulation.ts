@@ -79,10 +79,11 @@ export class StreamsPeer {
     side.upper = {
       lane: 'streams',
       deliver: (message) => this.dispatch({ kind: 'message', message: message.slice() }),
-      settled: (sendId, outcome) => {
-        this.#unsettled.delete(-sendId)
-        if (outcome === 'acknowledged') {
-          this.dispatch({ kind: 'settled', sendId: -sendId })
+      settled: (effect) => {
+        const sendId = -effect.sendId
+        this.#unsettled.delete(sendId)
+        if (effect.outcome === 'acknowledged') {
+          this.dispatch({ kind: 'settled', sendId, via: effect.via })
         }
       },
     }
