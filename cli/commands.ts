@@ -82,11 +82,12 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     },
   }),
   serve: command({
-    summary: 'Run your site, its functions and the edge on a server of your own',
+    summary: 'Run your site, its functions and the edge on your own server (experimental)',
     args: '[folder]',
     details:
+      'This command is experimental: any release may change it, or the format of its data folder.\n' +
       'Name the folder of a built site, or let Vite build it. Settings and secrets come from wrangler.toml, then from\n' +
-      'settings.env in the data folder, then from the environment. workerd calls its storage and clusters experimental.',
+      'settings.env in the data folder, then from the environment.',
     options: {
       listen: {
         help: 'Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787',

@@ -4,7 +4,8 @@
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { dropOnThrow, type FrontContext, logUnlessDisconnect } from './front-context.ts'
-import type { MessagePool } from './unfinished-messages.ts'
+import type { AddressGroup } from './http-connections.ts'
+import { forwardWholeMessages } from './unfinished-messages.ts'
 import { createWorkerdRequest, endToEndHeaders, streamBodyToClient } from './workerd-requests.ts'
 
 interface Upgrade {
@@ -12,14 +13,13 @@ interface Upgrade {
   readonly client: Duplex
   /** The bytes that the client has sent after its request, and that Node has already read. */
   readonly clientHead: Buffer
-  /** Holds the client's unfinished messages, within a limit for all clients together. */
-  readonly pool: MessagePool
+  readonly address: AddressGroup
   onAccepted(): void
 }
 
 /** Throws if Node refuses to send the request's headers. */
 export function forwardUpgrade(context: FrontContext, upgrade: Upgrade): void {
-  const { clientRequest, client, clientHead, pool, onAccepted } = upgrade
+  const { clientRequest, client, clientHead, address, onAccepted } = upgrade
   const workerdRequest = createWorkerdRequest(context, clientRequest, { connection: 'Upgrade' })
 
   // Node leaves such a socket half open when the client ends its side. We never want that, before
@@ -51,9 +51,8 @@ export function forwardUpgrade(context: FrontContext, upgrade: Upgrade): void {
       client.unshift(clientHead)
       onAccepted()
 
-      // The pool passes only whole messages to workerd, and closes that side when the client
-      // leaves.
-      pool.forward(client, workerdSocket)
+      // This also closes workerd's side when the client leaves.
+      forwardWholeMessages(context, client, workerdSocket, address)
       pipeToClient(context, workerdSocket, client)
     }),
   )

@@ -1,7 +1,8 @@
-// What the parts of the server in front of workerd (front-server.ts) share: its limits, and the
-// means to log a problem and to drop a client.
+// What the parts of the server in front of workerd (front-server.ts) share: its limits, its
+// memory pool, and the means to log a problem and to drop a client.
 
 import type { Duplex } from 'node:stream'
+import type { MemoryPool } from './memory-pool.ts'
 import type { ThrottledLog } from './throttled-log.ts'
 
 /**
@@ -28,6 +29,7 @@ export type FrontServerLimits = Readonly<typeof DEFAULT_LIMITS>
 export interface FrontContext {
   readonly workerdPort: number
   readonly limits: FrontServerLimits
+  readonly pool: MemoryPool
   readonly log: ThrottledLog
   /** Logs the message, and destroys the client's connection. */
   drop(client: Duplex, message: string, error?: unknown): void

@@ -1,5 +1,5 @@
 // The server that `waypost serve` puts in front of workerd. It exists to bound the memory that
-// unfinished WebSocket messages can take (unfinished-messages.ts), and passes everything else on.
+// WebSocket messages and request bodies can take (memory-pool.ts), which workerd does not.
 //
 // Strangers reach this server before any of the edge's limits, so this file limits their
 // connections and requests. forward-request.ts and forward-upgrade.ts then pass on those that
@@ -22,14 +22,15 @@ import {
   logUnlessDisconnect,
 } from './front-context.ts'
 import { HttpConnections } from './http-connections.ts'
+import { MemoryPool } from './memory-pool.ts'
 import { ThrottledLog } from './throttled-log.ts'
-import { MessagePool } from './unfinished-messages.ts'
 import { hasBody } from './workerd-requests.ts'
 
 const SERVER_OPTIONS = {
   IncomingMessage: CoalescingRequest,
   headersTimeout: 15_000,
-  // The edge has its own deadlines for bodies, and an application may accept long uploads.
+  // A slow body needs no deadline, because it is evicted when others need its memory or its
+  // connection. The edge's own routes have one all the same.
   requestTimeout: 0,
   // This outlasts Caddy's two minutes, so that it never reuses a connection that we are closing.
   keepAliveTimeout: 125_000,
@@ -42,9 +43,6 @@ export class FrontServer {
   readonly #server = createServer(SERVER_OPTIONS)
   readonly #log = new ThrottledLog()
   readonly #context: FrontContext
-  readonly #pool = new MessagePool((reason) =>
-    this.#log.warn(`dropped a WebSocket, because ${reason}`),
-  )
   readonly #connections = new Set<Duplex>()
   /** The connections that have not become WebSockets. */
   readonly #httpConnections: HttpConnections
@@ -52,7 +50,7 @@ export class FrontServer {
   /** `trustedProxies` lists IP addresses and ranges, separated by commas. It may be empty. */
   constructor(workerdPort: number, trustedProxies: string, overrides?: Partial<FrontServerLimits>) {
     const limits = { ...DEFAULT_LIMITS, ...overrides }
-    this.#context = { workerdPort, limits, log: this.#log, drop: (...args) => this.#drop(...args) }
+    this.#context = { workerdPort, limits, pool: new MemoryPool(), log: this.#log, drop: (...args) => this.#drop(...args) }
     this.#httpConnections = new HttpConnections(trustedProxies)
 
     // Node must keep one header more than we allow, so that we notice a request with too many.
@@ -141,13 +139,13 @@ export class FrontServer {
       return
     }
 
-    this.#httpConnections.beginRequest(request)
+    const address = this.#httpConnections.beginRequest(request)
     response.on('finish', () => this.#onAnswered(request, client))
 
     // Node emits pipelined requests all at once, but gives their responses the socket in turn. We
     // wait for that, so that a client has only one connection to workerd at a time.
     const forward = () =>
-      dropOnThrow(this.#context, client, () => forwardRequest(this.#context, request, response))
+      dropOnThrow(this.#context, client, () => forwardRequest(this.#context, request, response, address))
     if (response.socket === null) {
       response.once('socket', forward)
     } else {
@@ -178,12 +176,12 @@ export class FrontServer {
       return
     }
 
-    this.#httpConnections.beginRequest(request)
+    const address = this.#httpConnections.beginRequest(request)
     forwardUpgrade(this.#context, {
       clientRequest: request,
       client,
       clientHead,
-      pool: this.#pool,
+      address,
       onAccepted: () => this.#httpConnections.delete(client),
     })
   }

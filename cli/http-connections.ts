@@ -17,8 +17,9 @@ import {
 const IPV6_IGNORED_BITS = 80n
 const NO_PROXIES: AddressList = { kind: 'only', ranges: [] }
 
-/** A bigint is the IPv4 address or IPv6 range of a busy connection. */
-type Group = bigint | 'idle' | 'unknown'
+/** The IPv4 address or IPv6 range that a request comes from. */
+export type AddressGroup = bigint | 'unknown'
+type Group = AddressGroup | 'idle'
 
 export class HttpConnections {
   readonly #trustedProxies: AddressList
@@ -51,9 +52,13 @@ export class HttpConnections {
     this.#moveTo(socket, 'idle', 0)
   }
 
-  beginRequest(incoming: IncomingMessage): void {
+  /** Returns where the request comes from. */
+  beginRequest(incoming: IncomingMessage): AddressGroup {
     const socket = incoming.socket
-    this.#moveTo(socket, this.#findGroup(incoming), (this.countUnanswered(socket) ?? 0) + 1)
+    const address = this.#findGroup(incoming)
+    this.#moveTo(socket, address, (this.countUnanswered(socket) ?? 0) + 1)
+
+    return address
   }
 
   endRequest(socket: Duplex): void {
@@ -102,7 +107,7 @@ export class HttpConnections {
     this.#groups.set(group, members)
   }
 
-  #findGroup({ headers, socket }: IncomingMessage): Group {
+  #findGroup({ headers, socket }: IncomingMessage): AddressGroup {
     // Each proxy appends its sender to X-Forwarded-For, but a client can forge the earlier entries.
     // So we walk from the right, and only for as long as the sender is a trusted proxy.
     const forwarded = headers['x-forwarded-for']?.toString().split(',') ?? []

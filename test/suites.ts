@@ -99,6 +99,7 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
+  'project/cli/serve-bodies.build',
   'server/{early-join,hostile-callers,login,login-*}.client',
   'server/room-{attachments,log,successor}.client',
   'users/*.client',

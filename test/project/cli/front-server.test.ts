@@ -173,6 +173,18 @@ it('closes a connection whose body is still unfinished after the answer', async 
   expect(finished.socket.closed).toBe(false)
 })
 
+it('drops a client whose body becomes too large after its answer has begun', async () => {
+  const { upstream, hold } = await start()
+  const socket = await hold('Transfer-Encoding: chunked')
+  upstream[0]?.write(OK.slice(0, -1))
+  await once(socket, 'data')
+
+  socket.write(`ffffffff\r\n${'x'.repeat(2 ** 25 + 1)}`)
+
+  await until(() => socket.closed && upstream.every(({ closed }) => closed))
+  expect(log).toEqual([expect.stringContaining('larger than 32 MiB')])
+})
+
 // A queued chunk takes hundreds of bytes of memory, however small it is.
 it('joins the tiny chunks of a body', async () => {
   const { upstream, requests, hold } = await start()

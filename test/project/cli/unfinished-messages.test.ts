@@ -3,7 +3,8 @@
 import { PassThrough } from 'node:stream'
 import { setImmediate as settle } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { MessagePool, POOL_BYTES } from '../../../cli/unfinished-messages.ts'
+import { MemoryPool, POOL_BYTES } from '../../../cli/memory-pool.ts'
+import { forwardWholeMessages } from '../../../cli/unfinished-messages.ts'
 import { MessageScanner } from '../../../cli/websocket-frames.ts'
 
 const hex = (text: string, zeros = 0) =>
@@ -32,14 +33,19 @@ it('finds the end of each message, but not of a fragment or of a ping between fr
   expect(scanner.scan(Buffer.concat([all, SHORT.subarray(0, 7)]))).toBe(all.length)
 })
 
-function connect(pool: MessagePool) {
+function connect(pool: MemoryPool, onDrop = () => {}) {
   const [client, server] = [new PassThrough(), new PassThrough()]
-  pool.forward(client, server)
+  const drop = () => {
+    client.destroy()
+    onDrop()
+  }
+
+  forwardWholeMessages({ pool, drop }, client, server, 'unknown')
   return { client, server }
 }
 
 it('forwards a message only when it is complete', async () => {
-  const { client, server } = connect(new MessagePool(() => {}))
+  const { client, server } = connect(new MemoryPool())
 
   client.write(Buffer.concat([SHORT, SHORT.subarray(0, 4)]))
   await settle()
@@ -51,7 +57,7 @@ it('forwards a message only when it is complete', async () => {
 })
 
 it('drops a client whose message has too many frames, but not one with many messages', async () => {
-  const pool = new MessagePool(() => {})
+  const pool = new MemoryPool()
   const [honest, attacker] = [connect(pool), connect(pool)]
 
   honest.client.write(hex(`8280${MASK}`.repeat(20_000)))
@@ -65,7 +71,7 @@ it.each([
   ['are unfinished', `82ff0000000002000000${MASK}`],
   ['the server does not read', `82ff0000000001800000${MASK}`],
 ])('drops the oldest sockets when the pool is full of messages that %s', async (_, header) => {
-  const pool = new MessagePool(() => {})
+  const pool = new MemoryPool()
   const idle = connect(pool)
   idle.client.write(SHORT)
   const message = hex(header, (3 / 8) * POOL_BYTES)
@@ -90,10 +96,10 @@ it.each([
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs)
   onTestFinished(() => clock.mockRestore())
   const onDrop = vi.fn()
-  const pool = new MessagePool(onDrop)
+  const pool = new MemoryPool()
 
   const begin = (bytes: number, atMs: number) => {
-    const { client } = connect(pool)
+    const { client } = connect(pool, onDrop)
     nowMs = atMs
     client.emit('data', hex(`82ff0000000010000000${MASK}`, bytes))
 
