@@ -50,7 +50,8 @@ export class Member {
     return member
   }
 
-  static async join(server: Server, room: string): Promise<Member> {
+  /** `mount` is the path under which the server has its edge. */
+  static async join(server: Pick<Server, 'port'>, room: string, mount = ''): Promise<Member> {
     const join = {
       kind: 'join',
       version: WIRE_VERSION,
@@ -61,7 +62,7 @@ export class Member {
     } as const
 
     const protocols = (await createSubprotocols(join)).join(', ')
-    const socket = await openSocket(server.port, `/v1/rooms/${room}`, {
+    const socket = await openSocket(server.port, `${mount}/v1/rooms/${room}`, {
       'Sec-WebSocket-Protocol': protocols,
     })
     const member = new Member(socket)

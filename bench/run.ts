@@ -17,6 +17,7 @@ import { busyCores, publish } from './publish.ts'
 import { relayLowLoad, relaySaturation } from './relay.ts'
 import { formatRow, isMet } from './report.ts'
 import { scaling } from './scaling.ts'
+import { serveMemory } from './serve-memory.ts'
 import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicFanOut } from './topics.ts'
@@ -53,6 +54,7 @@ const ALL: readonly Benchmark[] = [
   broadcastLoad,
   topicFanOut,
   idleMemory,
+  serveMemory,
   ...compatRoutes,
 ]
 

@@ -122,7 +122,11 @@ function forwardBody(
   clientRequest.on('data', charge).pipe(workerdRequest)
 }
 
-function refuse(context: FrontContext, response: ServerResponse, { status, reason }: Refusal): void {
+function refuse(
+  context: FrontContext,
+  response: ServerResponse,
+  { status, reason }: Refusal,
+): void {
   if (response.headersSent) {
     context.drop(response.req.socket, `dropped a request, because ${reason}`)
     return

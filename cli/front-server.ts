@@ -50,7 +50,13 @@ export class FrontServer {
   /** `trustedProxies` lists IP addresses and ranges, separated by commas. It may be empty. */
   constructor(workerdPort: number, trustedProxies: string, overrides?: Partial<FrontServerLimits>) {
     const limits = { ...DEFAULT_LIMITS, ...overrides }
-    this.#context = { workerdPort, limits, pool: new MemoryPool(), log: this.#log, drop: (...args) => this.#drop(...args) }
+    this.#context = {
+      workerdPort,
+      limits,
+      pool: new MemoryPool(),
+      log: this.#log,
+      drop: (...args) => this.#drop(...args),
+    }
     this.#httpConnections = new HttpConnections(trustedProxies)
 
     // Node must keep one header more than we allow, so that we notice a request with too many.
@@ -145,7 +151,9 @@ export class FrontServer {
     // Node emits pipelined requests all at once, but gives their responses the socket in turn. We
     // wait for that, so that a client has only one connection to workerd at a time.
     const forward = () =>
-      dropOnThrow(this.#context, client, () => forwardRequest(this.#context, request, response, address))
+      dropOnThrow(this.#context, client, () =>
+        forwardRequest(this.#context, request, response, address),
+      )
     if (response.socket === null) {
       response.once('socket', forward)
     } else {

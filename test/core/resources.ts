@@ -12,7 +12,7 @@ export const LINK: Resources = [
 
 export const STREAMS: Resources = [
   { '#streams': ['#streams', '#localCount'] },
-  { '#inFlight': ['#bySendId', '#bytes'] },
+  { '#inFlight': ['#bySendId', { '#pacer': ['bytesInFlight'] }] },
   'wakeAtMs',
 ]
 

@@ -8,8 +8,8 @@
 //
 // Each side has a random *instance number*. When the peer's number changes, we know that the peer
 // has restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts
-// numbers the streams, message-builder.ts decides what goes into each message, and pacer.ts how much
-// may be in flight.
+// numbers the streams, message-builder.ts decides what goes into each message, and pacer.ts how
+// much may be in flight.
 //
 // A message names the instances of its sender and its receiver. While we are unsure of the peer's
 // number, we address our messages to `ANY_INSTANCE`.

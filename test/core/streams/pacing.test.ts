@@ -51,12 +51,15 @@ it.each([
   ['direct', 10, 3_700, 170],
   ['relay', 10, 3_700, 170],
   ['direct', 5, 7_000, 220],
-] as const)('keeps the queue of a %s path with %i Mbit/s short', (path, rate, maxMs, queueMsMax) => {
-  const { elapsedMs, queueMs } = transfer(connect(path, pathOf(rate, 60)), 4 * MB)
+] as const)(
+  'keeps the queue of a %s path with %i Mbit/s short',
+  (path, rate, maxMs, queueMsMax) => {
+    const { elapsedMs, queueMs } = transfer(connect(path, pathOf(rate, 60)), 4 * MB)
 
-  expect(elapsedMs).toBeLessThan(maxMs)
-  expect(queueMs).toBeLessThan(queueMsMax)
-})
+    expect(elapsedMs).toBeLessThan(maxMs)
+    expect(queueMs).toBeLessThan(queueMsMax)
+  },
+)
 
 it.each([
   [1_000, 2],
