@@ -17,9 +17,11 @@ import { busyCores, publish } from './publish.ts'
 import { relayLowLoad, relaySaturation } from './relay.ts'
 import { formatRow, isMet } from './report.ts'
 import { scaling } from './scaling.ts'
+import { serveMemory } from './serve-memory.ts'
 import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicFanOut } from './topics.ts'
+import { slowUplink } from './uplink.ts'
 
 /** The scenarios that users meet. They run by default, and all goals belong to them. */
 const HEADLINE: readonly Benchmark[] = [
@@ -28,6 +30,7 @@ const HEADLINE: readonly Benchmark[] = [
   script,
   reopening,
   largeFile,
+  slowUplink,
   newcomer,
   coldStart,
   firstJoin,
@@ -51,6 +54,7 @@ const ALL: readonly Benchmark[] = [
   broadcastLoad,
   topicFanOut,
   idleMemory,
+  serveMemory,
   ...compatRoutes,
 ]
 
