@@ -15,6 +15,7 @@ const CONTROL_METHODS = [
   'resetMeters',
   'requests',
   'evict',
+  'deepestCall',
   'replaceIsolates',
   'deploy',
   'setLimits',

@@ -85,6 +85,14 @@ export interface Controls {
    */
   requests(): Promise<readonly RequestRecord[]>
   /**
+   * Returns the most deeply nested object call since the start, as the list of the invocations that
+   * led to it. As on Cloudflare, a call fails if that list has more than 16 entries.
+   *
+   * @example
+   * console.log((await edge.deepestCall()).join(' > '))
+   */
+  deepestCall(): Promise<readonly string[]>
+  /**
    * Hibernates all idle objects, or those of one class, and returns how many were running. They
    * lose their memory and keep their sockets. As on Cloudflare, an object with a pending timer or
    * call is not idle.

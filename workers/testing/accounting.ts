@@ -12,6 +12,8 @@ export interface Invocation {
   /** Names the work in the ledger, such as `SignalingRoom.fetch`. Calls are listed by label too. */
   readonly label: string
   readonly object?: ObjectRecord
+  /** The nested invocations that have led to this one, ending with its own label. */
+  readonly stack: readonly string[]
   /**
    * Every object call that the original request has caused. All its invocations share this list.
    */
@@ -31,9 +33,11 @@ export function newInvocation(
   label: string,
   object?: ObjectRecord,
   allCalls: string[] = [],
+  callerStack: readonly string[] = [],
 ): Invocation {
   return {
     label,
+    stack: [...callerStack, label],
     ...(object && { object }),
     allCalls,
     longestChain: [],
@@ -65,6 +69,8 @@ export class ObjectRecord {
   /** The text of the ping that the runtime answers without waking the object. */
   pingText: string | undefined
   storedBytes = 0
+  /** The `stack` of the object's newest event, to which Cloudflare attributes all of its calls. */
+  newestStack: readonly string[] = []
 
   #deploymentVersion: number | undefined
   /** Awake time has been billed up to here. */

@@ -1,6 +1,13 @@
 // The caller's end of a call to a Durable Object, in the simulated Cloudflare (platform.ts). The
 // edge gets wrapped namespaces and stubs, which count, delay and limit each call. An *invocation*
 // is one request to the Worker, or one event in an object.
+//
+// Cloudflare limits how deeply calls nest, and workerd does not. It counts an object's call as part
+// of that object's newest event, whichever event has caused it. Two objects that keep calling each
+// other therefore get one level deeper with each call, even if neither waits for the other. A stub
+// keeps the depth of its first use, so reusing stubs avoids this. Cloudflare does not document
+// these rules. We follow a reproduction that failed after eight rounds
+// (github.com/danieljvdm/effect-cf/pull/159, 2026-12).
 
 import type { PlatformOptions } from '../../protocol/testing/controls.ts'
 import {
@@ -17,10 +24,17 @@ import { CALL_HEADER, callsInProgress, getOrCreateRecord } from './objects.ts'
 
 /** Maximum number of Durable Object calls per invocation. */
 const OBJECT_CALLS_MAX = { free: 1_000, paid: 10_000 }
+/** Maximum number of nested invocations, including the first. */
+const DEPTH_MAX = 16
 
 export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHost>>>
 
 let lastCallId = 0
+let deepestStack: readonly string[] = []
+
+export function getDeepestStack(): readonly string[] {
+  return deepestStack
+}
 
 /** Returns the bindings that the edge sees in place of workerd's. */
 export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptions): object {
@@ -48,6 +62,8 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
 interface CallTarget {
   readonly stub: DurableObjectStub<ObjectHost>
   readonly record: ObjectRecord
+  /** The invocations in which the stub was first used. */
+  callerStack?: readonly string[]
 }
 
 /** Returns a stub that sends every method call through `callObject`. */
@@ -66,11 +82,12 @@ function meteredStub(target: CallTarget, options: PlatformOptions): object {
 
 /** Forwards a call to an object, with Cloudflare's limits and latency, and records it. */
 async function callObject(
-  { stub, record }: CallTarget,
+  target: CallTarget,
   method: string,
   args: readonly unknown[],
   { latencyMs, plan }: PlatformOptions,
 ): Promise<unknown> {
+  const { stub, record } = target
   const caller = invocations.getStore() ?? newInvocation('unknown')
   caller.ownCallCount++
   if (caller.ownCallCount > OBJECT_CALLS_MAX[plan]) {
@@ -81,7 +98,10 @@ async function callObject(
 
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
   const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
-  const callee = newInvocation(`${record.label}.${name}`, record, caller.allCalls)
+  target.callerStack ??= caller.object?.newestStack ?? caller.stack
+  const callee = newInvocation(`${record.label}.${name}`, record, caller.allCalls, target.callerStack)
+  checkDepth(callee)
+
   const { callId, finish } = beginCall(caller, callee)
 
   // A *chain* lists calls that ran one after another, and so shows how many round trips a request
@@ -105,6 +125,18 @@ async function callObject(
     return answer
   } finally {
     finish(calleeChain)
+  }
+}
+
+function checkDepth({ stack }: Invocation): void {
+  if (stack.length > deepestStack.length) {
+    deepestStack = stack
+  }
+
+  if (stack.length > DEPTH_MAX) {
+    throw new Error(
+      'Subrequest depth limit exceeded. This request recursed through Workers too many times.',
+    )
   }
 }
 

@@ -141,9 +141,14 @@ export class ObjectHost extends DurableObject {
     args: readonly unknown[],
     callId?: string | null,
   ): Promise<unknown> {
+    // An alarm has no caller, but a socket's events reach the object through a Worker.
     const record = this.#record
+    const callerStack = method === 'alarm' ? [] : ['Worker']
     const invocation =
-      callsInProgress.get(callId ?? '') ?? newInvocation(`${record.label}.${method}`, record)
+      callsInProgress.get(callId ?? '') ??
+      newInvocation(`${record.label}.${method}`, record, [], callerStack)
+
+    record.newestStack = invocation.stack
     const release = record.keepAwake()
 
     try {

@@ -20,7 +20,7 @@ import { installAttributionPatches } from './attribution-patches.ts'
 import { clock, system } from './clock.ts'
 import { type DeployChanges, Deployments, type EdgeModule } from './deployments.ts'
 import { limitGlobals } from './limits.ts'
-import type { Namespaces } from './object-calls.ts'
+import { getDeepestStack, type Namespaces } from './object-calls.ts'
 import { assumePingsAt, type ObjectClass, ObjectHost } from './object-host.ts'
 import { callsInProgress, isOfClass, objects } from './objects.ts'
 import { createSeededRandom } from './seeded-random.ts'
@@ -138,6 +138,11 @@ export class Platform implements Controls, Housekeeping {
   async requests(): Promise<readonly RequestRecord[]> {
     await waitForCallsOrAbandon()
     return this.#requests
+  }
+
+  async deepestCall(): Promise<readonly string[]> {
+    await waitForCallsOrAbandon()
+    return getDeepestStack()
   }
 
   /** Hibernates the idle objects of a class, or of all classes, and returns their number. */
