@@ -34,14 +34,20 @@ export function tables(results: readonly Result[]): string {
     note === undefined ? title : `${title} (${note})`,
     unit,
     ...METERS.map(({ name }) => format(meters[name] / units)),
+    format((meters.socketMessages + meters.pings) / units),
   ])
 
-  const projected = results.filter(({ unit }) => unit === 'user-hour').map(projection)
+  const sessions = results.filter(({ unit }) => unit === 'user-hour')
   const titles = METERS.map(({ title }) => title)
   return [
-    table(['Scenario', 'per', ...titles], measured),
+    table(['Scenario', 'per', ...titles, 'socket messages'], measured),
     `A day with ${format(USERS)} users who spend ${HOURS_PER_USER} hours each, as a share of the Free plan's daily limits:`,
-    table(['Scenario', ...titles, 'users that fit', 'Paid plan, per month'], projected),
+    table(['Scenario', ...titles, 'Paid plan, per month'], sessions.map(projection)),
+    'The daily users that fit into the Free plan, depending on how its limit counts socket messages:',
+    table(
+      ['Scenario', 'if 20 messages are one request', 'if each message is one request'],
+      sessions.map(capacities),
+    ),
   ].join('\n\n')
 }
 
@@ -58,12 +64,20 @@ function projection({ title, meters, units }: Result): string[] {
   )
 
   const percentages = shares.map((share) => `${Math.round(100 * share)}%`)
-  return [
-    title,
-    ...percentages,
-    format(Math.floor(USERS / Math.max(...shares))),
-    `$${dollars.toFixed(2)}`,
-  ]
+  return [title, ...percentages, `$${dollars.toFixed(2)}`]
+}
+
+/** Cloudflare documents its ratio for socket messages only for billing, so we count both ways. */
+function capacities({ title, meters, units }: Result): string[] {
+  const { calls, alarms, socketMessages, pings } = meters
+  const withoutRatio = { ...meters, objectRequests: calls + alarms + socketMessages + pings }
+
+  const countUsersThatFit = (usage: Meters) => {
+    const hoursThatFit = METERS.map(({ name }) => FREE_PLAN[name] / (usage[name] / units))
+    return format(Math.floor(Math.min(...hoursThatFit) / HOURS_PER_USER))
+  }
+
+  return [title, countUsersThatFit(meters), countUsersThatFit(withoutRatio)]
 }
 
 /** Lists each counter of a whole run by route, class and method, largest first. */
