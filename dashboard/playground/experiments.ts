@@ -41,8 +41,8 @@ const ITEMS = {
   bob: ['sandwiches', 'a camera', 'sun cream', 'tea'],
 } as const
 const HEALTH_POLL_MS = 3_000
-/** Rooms on a deployed edge report every three minutes by default, so we wait for five. */
-const HEALTH_POLLS_MAX = 100
+/** Rooms on a deployed edge report every five minutes by default, so we wait for eight. */
+const HEALTH_POLLS_MAX = 160
 
 export const WELCOME: Experiment = {
   title: 'Two real clients in one room',

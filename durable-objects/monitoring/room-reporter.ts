@@ -136,17 +136,19 @@ class RoomReporter implements RoomObserver {
       return
     }
 
-    let joinedOrLeft: ConnectedMember | undefined
+    let causeOfUpload: ConnectedMember | undefined
     let haveCountsChanged = false
 
     for (const effect of effects) {
       if (effect.kind === 'accept') {
-        joinedOrLeft = effect.member
+        if (this.#monitor.recordJoin(this.#room.memberCount, nowMs)) {
+          causeOfUpload = effect.member
+        }
 
         // A member that resumes has a new socket, which has no note yet.
         this.#notes.saveMemberAndRoom(effect.member)
       } else if (effect.kind === 'remove') {
-        joinedOrLeft = effect.member
+        causeOfUpload = effect.member
         this.#recordRemoval(effect, nowMs)
       } else if (countEffect(this.#monitor, effect)) {
         haveCountsChanged = true
@@ -154,13 +156,13 @@ class RoomReporter implements RoomObserver {
     }
 
     const isSummaryDue = this.#monitor.claimDueSummary(this.#room.memberCount, nowMs)
-    if (joinedOrLeft !== undefined) {
-      this.#scheduleUpload(joinedOrLeft)
+    if (causeOfUpload !== undefined) {
+      this.#scheduleUpload(causeOfUpload)
     } else if (isSummaryDue) {
       this.#schedulePeriodicUpload()
     }
 
-    if (haveCountsChanged || joinedOrLeft !== undefined) {
+    if (haveCountsChanged || causeOfUpload !== undefined) {
       this.#notes.saveRoomStateSoon(nowMs)
     }
   }

@@ -2,7 +2,8 @@
 //
 // Each member sends the room a periodic *report* of its traffic and links. The room combines these
 // with the counts of its own events into a *summary*. It sends one whenever its members change, and
-// otherwise at its first event after a reporting period has passed.
+// otherwise at its first event after a reporting period has passed. Joins that follow each other
+// closely share a summary.
 //
 // A room that hibernates keeps only a small *note* on each member's socket (room-state.ts). The
 // room's own state has no other place, so it is saved in one of those notes.
@@ -31,6 +32,13 @@ import type { ReportedOutsideLink } from './telemetry.ts'
 export const LISTED_MEMBERS_MAX = 2_000
 /** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
 const LOST_PEERS_MAX = 32
+/**
+ * Joins within this time after a summary wait for the room's first event after it. That needs no
+ * timer, which would keep the room awake, because members send their first report within a minute.
+ */
+const JOIN_WINDOW_MS = 30_000
+/** Up to this size, a room reports each join at once. */
+const SMALL_ROOM_MAX = 2
 
 export class RoomMonitor {
   readonly #periodMs: number
@@ -131,11 +139,27 @@ export class RoomMonitor {
   // ---- summaries --------------------------------------------------------------------------------
 
   /**
+   * Records a join. Returns true if the caller must send a summary now, and false if
+   * `claimDueSummary` will ask for it later.
+   */
+  recordJoin(memberCount: number, nowMs: number): boolean {
+    // A period that is shorter than the window asks for a live view, as in development.
+    const mayWait = memberCount > SMALL_ROOM_MAX && this.#periodMs > JOIN_WINDOW_MS
+    if (!mayWait || nowMs - this.#state.reportedAtMs >= JOIN_WINDOW_MS) {
+      return true
+    }
+
+    this.#state.hasUnlistedJoin = true
+    return false
+  }
+
+  /**
    * Returns true if a summary is due even without a change of members. That restarts the period, so
    * the caller must then send one.
    */
   claimDueSummary(memberCount: number, nowMs: number): boolean {
-    const isPeriodOver = memberCount > 0 && nowMs - this.#state.reportedAtMs >= this.#periodMs
+    const intervalMs = this.#state.hasUnlistedJoin ? JOIN_WINDOW_MS : this.#periodMs
+    const isPeriodOver = memberCount > 0 && nowMs - this.#state.reportedAtMs >= intervalMs
 
     // A new room's links are known once all members have reported. We show them without delay.
     const isComplete = memberCount > 1 && this.#reports.reporterCount === memberCount
@@ -172,6 +196,7 @@ export class RoomMonitor {
     const counts = areCountsDue ? addMetrics(this.#takeCounts(nowMs), linkGauges) : undefined
 
     this.#state.reportedAtMs = nowMs
+    this.#state.hasUnlistedJoin = undefined
 
     // A room that has shrunk this far counts as new again in `claimDueSummary`.
     if (size < 2) {

@@ -4,11 +4,11 @@
 import { integer } from './settings/setting-types.ts'
 
 /**
- * Default interval at which clients report their links and rooms report their counts. Rooms report
- * membership changes immediately. At this interval, client reports cost one object request per
- * user-hour, and room reports cost two.
+ * Default interval at which clients report their links and rooms report their counts. Changes of
+ * a room's members or of their health do not wait for it. At this interval, an occupied room makes
+ * twelve calls an hour, and each of its members sends twelve socket messages.
  */
-export const REPORT_EVERY_MS = 180_000
+export const REPORT_EVERY_MS = 300_000
 /** Minimum report interval. A shorter interval in the settings is raised to this value. */
 export const REPORT_EVERY_MIN_MS = 200
 
