@@ -31,6 +31,11 @@ export async function payAndEnrol(
 
   await ensureMailboxExists()
 
+  // The price of the mailbox includes its first device, which saves a first login one call.
+  if (registry.roster.devices.length === 0) {
+    return registry.enrol(request)
+  }
+
   const isNewDevice = preview.kind !== 'known'
   if (isNewDevice) {
     await budget.pay(payer, NEW_DEVICE_COST)

@@ -6,6 +6,7 @@
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { BackendHost, Safeguard } from '../../protocol/server/backend-host.ts'
 import { directoryShard } from '../../protocol/users/shards.ts'
@@ -24,6 +25,7 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
       safeguard: this.#createSafeguard(),
       // This id changes whenever the object is restored from a backup.
       restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
+      pay: (payer, cost) => new Budget(this.env, Date.now).pay(payer, cost),
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
   )

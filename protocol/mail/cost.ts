@@ -21,12 +21,12 @@ export const ownerCost = (rows: number, bytes = 0): Cost => ({
 })
 
 /**
- * The cost of creating a mailbox: its tables, its access rules, its expiry time and alarm, and its
- * entries in the metrics and the backup catalog.
+ * The cost of creating a mailbox: its tables, its access rules, its expiry time and alarm, its
+ * entries in the metrics and the backup catalog, and the first device on its list.
  */
-export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
+export const NEW_MAILBOX_COST = ownerCost(22, 32 * KIB)
 /**
- * The cost of adding a device. It covers updating the device list, deleting the prekeys and
+ * The cost of adding a further device. It covers updating the device list, deleting the prekeys and
  * push subscription of any device that is replaced, and recording its own removal later.
  */
 export const NEW_DEVICE_COST = ownerCost(6)

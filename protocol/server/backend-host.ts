@@ -8,6 +8,9 @@
 import type { RawValuesOf } from '../core/edge/settings/setting-types.ts'
 import type { BACKEND_SETTINGS } from './settings.ts'
 
+import type { Cost } from '../core/edge/budget/machine.ts'
+import type { Payer } from '../core/edge/budget/payer.ts'
+
 /** What the Durable Object provides. */
 export interface BackendHost {
   readonly network: string
@@ -17,6 +20,8 @@ export interface BackendHost {
   readonly safeguard: Safeguard
   /** Changes whenever the store is restored from a backup. */
   readonly restoreId: string
+  /** Charges a storage budget of this network. Rejects with a quota error if that has run out. */
+  pay(payer: Payer, cost: Cost): Promise<void>
   /** Sets the time of the next call of `JobRunner.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
 }

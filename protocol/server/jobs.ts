@@ -10,6 +10,7 @@ import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../core/base/errors.ts'
 import type { Priority } from '../core/base/priority-queue.ts'
 import { MIB } from '../core/base/units.ts'
+import type { Payer } from '../core/edge/budget/payer.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
 import type { CheckpointRequest, DocumentLog } from '../documents/room-log.ts'
 import type { RevocationCause } from './key-holders.ts'
@@ -36,8 +37,8 @@ export interface Jobs {
   undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
-  /** Returns the key of a room's document, unless the user must be charged first. */
-  grantRoomKey(input: RoomKeyGrant): RoomKey | PaymentNeeded
+  /** Returns the key of a room's document. */
+  grantRoomKey(input: RoomKeyGrant): RoomKey
   /** Rotates the keys of all rooms whose key the user has. Repeat it until it is done. */
   revokeAllRoomKeys(input: { readonly userId: string; readonly cause: RevocationCause }): {
     readonly isDone: boolean
@@ -62,14 +63,8 @@ interface RoomKeyGrant extends RoomKeyRequest {
   readonly room: string
   readonly userId: string | undefined
   readonly role: RoomKey['role']
-  /** True if the Worker has charged the user for what an earlier answer named. */
-  readonly isPaid: boolean
-}
-
-/** The Worker must charge the user's storage budget, and then repeat the job with `isPaid`. */
-export interface PaymentNeeded {
-  /** Creating the room's document, or a rotation that this user has caused. */
-  readonly mustPayFor: 'room' | 'rotation'
+  /** Pays for creating the room's document, or for a rotation that this user has caused. */
+  readonly payer: Payer
 }
 
 interface Message {

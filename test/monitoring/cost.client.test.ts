@@ -3,7 +3,7 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { Room, Waypost } from '../../client/index.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
@@ -86,15 +86,20 @@ describe('anonymous requests', () => {
   })
 })
 
-it('the peer count reflects each change within 60 s and survives hibernation, and an idle edge costs nothing', async () => {
+it('ten joins take three reports, the peer count survives hibernation, and an idle edge costs nothing', async () => {
   await using edge = await startCloudEdge()
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
-  await Promise.all(clients.map((client) => client.join('lobby')))
-  expect((await read(edge, 'health')).peers).toBeLessThanOrEqual(10)
+  const rooms: Room[] = []
+  for (const client of clients) {
+    rooms.push(await client.join('lobby'))
+  }
 
-  // The clients' clocks do not advance, so the edge's clock must advance by less than the timeout
-  // after which a room drops silent members.
-  await edge.advance(16_000)
+  // The clients' clocks do not advance, so a presence update stands in for their first reports.
+  await edge.advance(30_000)
+  rooms[0]?.updatePresence({ isHere: true })
+  const countReports = async () => (await edge.meters()).by.calls['ServiceObject#metrics.report']
+  await expect.poll(countReports).toBe(3)
+
   await edge.evict()
   await edge.replaceIsolates()
   expect(await read(edge, 'health')).toMatchObject({ peers: 10, rooms: 1, status: 'healthy' })

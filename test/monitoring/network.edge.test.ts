@@ -227,13 +227,13 @@ describe('hibernation, with the default reporting interval', () => {
       .toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
   })
 
-  it('continues to list a room that reports, and removes a silent room 21 minutes after its last report', async () => {
+  it('continues to list a room that reports, and removes a silent room 35 minutes after its last report', async () => {
     const network = 'crashed'
     const quiet = await RoomSocket.join('quiet', newPeer(), { network })
     await quiet.welcomed()
     await pair(network, 'stopped')
     await expect.poll(async () => (await status(network)).peers).toBe(3)
-    advance(20 * 60_000)
+    advance(34 * 60_000)
     report(quiet)
     await expect
       .poll(async () => (await service.topology(network, 9)).peers.some(({ native }) => native))
@@ -254,7 +254,9 @@ describe('hibernation, with the default reporting interval', () => {
       await member.welcomed()
     }
 
-    await expect.poll(async () => (await status(network)).peers, { timeout: 40_000 }).toBe(30)
+    advance(30_000)
+    report(members[0] as RoomSocket)
+    await expect.poll(async () => (await status(network)).peers).toBe(30)
     expect((await rows()).statements).toBeLessThan(12)
   })
 })

@@ -1,14 +1,17 @@
 // The backend's records of who has which key of a room's document, with the rosters faked.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import type { RoomRoster } from '../../client/documents/room-admin.ts'
 import { RoomKeys } from '../../client/server/member/room-keys.ts'
 import { ROTATION_RETRY_MS } from '../../client/server/member/room-rotations.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
+import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
-import type { RoomKey, RoomKeyName } from '../../protocol/documents/room-key.ts'
+import type { RoomKeyName } from '../../protocol/documents/room-key.ts'
 import { UNDELAYED_ROTATIONS_MAX, UNPAID_ROTATIONS_MAX } from '../../protocol/server/key-holders.ts'
+
+const PAYER = 7
 
 class Backend {
   readonly rows = new Map<string, Uint8Array>()
@@ -16,6 +19,7 @@ class Backend {
   readonly unreachable = new Set<string>()
   readonly connections = { total: 0, open: 0, peak: 0 }
   readonly safeguarded = new Set<string>()
+  readonly pay = vi.fn(async (_payer: Payer) => {})
   restoreId = ''
   nowMs = DAY_MS
   alarmAtMs = Infinity
@@ -44,6 +48,7 @@ class Backend {
         restoreId: this.restoreId,
       },
       nowMs: () => this.nowMs,
+      pay: (payer) => this.pay(payer),
       wakeAt: (atMs) => {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
       },
@@ -52,8 +57,8 @@ class Backend {
     })
   }
 
-  async grant(userId: string, role: GroupRole, room = 'board', denied?: RoomKeyName) {
-    return (await this.keys.grant({ room, userId, role, denied, isPaid: true })) as RoomKey
+  grant(userId: string, role: GroupRole, room = 'board', denied?: RoomKeyName) {
+    return this.keys.grant({ room, userId, role, denied, payer: PAYER })
   }
 
   epochOf(room = 'board'): number | undefined {
@@ -333,18 +338,31 @@ it('gives the owner keys again after a thief has used up the rotations, up to a 
 
 it('makes the user who caused a rotation pay for the next key, and nobody else', async () => {
   const backend = new Backend()
-  const ask = (userId: string) =>
-    backend.keys.grant({ room: 'board', userId, role: 'read', isPaid: false })
-  expect(await ask('bob')).toEqual({ mustPayFor: 'room' })
+  const chargedFor = async (userId: string) => {
+    backend.pay.mockClear()
+    await backend.grant(userId, 'read')
+    return backend.pay.mock.calls.flat()
+  }
+
+  expect(await chargedFor('bob')).toEqual([PAYER])
+  expect(await chargedFor('mallory')).toEqual([])
+
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
+  expect(await chargedFor('bob')).toEqual([])
+  expect(await chargedFor('mallory')).toEqual([withReserve(PAYER)])
+  expect(await chargedFor('mallory')).toEqual([])
+})
+
+it('creates no document and hands out no key if the user cannot pay', async () => {
+  const backend = new Backend()
+  backend.pay.mockRejectedValueOnce(new Error('quota'))
+  await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
+  expect(backend.rosters.size).toBe(0)
 
   await backend.grant('bob', 'read')
-  await backend.grant('mallory', 'read')
-  await backend.keys.revokeEverywhere('mallory', 'device-removed')
-  expect(await ask('bob')).toHaveProperty('seed')
-  expect(await ask('mallory')).toEqual({ mustPayFor: 'rotation' })
-
-  await backend.grant('mallory', 'read')
-  expect(await ask('mallory')).toHaveProperty('seed')
+  await backend.keys.revokeEverywhere('bob', 'device-removed')
+  backend.pay.mockRejectedValueOnce(new Error('quota'))
+  await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
 })
 
 it('writes nothing when a user asks for the same key again', async () => {

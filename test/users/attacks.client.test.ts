@@ -6,12 +6,15 @@ import { getClient } from '../../client/core/client.ts'
 import { meet } from '../../client/core/host/meet.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { type Access, createToken } from '../../client/server/index.ts'
+import { type Access, createBackend, createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
-import { getUsers } from '../../client/users/index.ts'
+import { getUsers, requestDirectory } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { findUser, listDevices, removeDevice, verifyUser } from '../../client/users.ts'
+import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -87,6 +90,39 @@ it('revokes the tokens of a replaced device when the user removes it', async () 
   const replaced = (await listDevices(fifth)).find(({ replacedAt }) => replacedAt)
   await removeDevice(fifth, replaced?.id ?? '')
   expect(await codeOf((await openClient(edge.url, stolen)).join(newRoom()))).toBe('not-allowed')
+})
+
+it('refuses an enrolment whose body was held back until its token had been revoked', async () => {
+  const adaId = newUser('ada')
+  const thief = await open(adaId, 1, await fixedToken(adaId))
+  const body = JSON.stringify({ device: await deviceOf(thief), replaces: [] })
+  const headers = deviceHeaders(await getUsers(thief).deviceCredentials())
+  ignoreRefusals()
+
+  const { fetch } = globalThis
+  const refusals: string[] = []
+  const revokeThenSend = async (controller: ReadableStreamDefaultController) => {
+    controller.enqueue(utf8(' '))
+    await sleep(500)
+    await createBackend({ TOKEN_SECRET }, { edge: edge.url }).revoke(adaId)
+    controller.enqueue(utf8(body))
+    controller.close()
+  }
+
+  vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+    if (init?.body !== body || refusals.length > 0) {
+      return fetch(url, init)
+    }
+
+    const slowInit = { ...init, body: new ReadableStream({ start: revokeThenSend }), duplex: 'half' }
+    const response = await fetch(url, slowInit)
+    refusals.push((await response.clone().json()).error?.code)
+    return response
+  })
+
+  const { edge: access } = getFeatureHost(thief, 'users')
+  await codeOf(requestDirectory(access, 'v1/users/me', { method: 'PUT', headers, body }))
+  expect(refusals).toEqual(['token-expired'])
 })
 
 it('lets a restricted token replace an identity only if it says so', async () => {

@@ -6,13 +6,11 @@
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { GROUP_ROLES, type RoomKey } from '../../protocol/documents/room-key.ts'
 import { checkAccess } from '../core/access/route-access.ts'
-import { pay } from '../core/budget.ts'
+import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -20,16 +18,6 @@ import { getBody } from '../core/validation.ts'
 import { reportRoomDenial } from '../documents/index.ts'
 import { invalidateCachedUser } from '../users/index.ts'
 import { runJob } from './jobs.ts'
-
-/**
- * The backend's own writes are not charged to any storage budget, so we charge the user who causes
- * them. Creating a room's document writes the document's object, and its list of members both there
- * and in the backend. A *rotation* replaces the document's key.
- */
-const COSTS = {
-  room: { rows: 32, bytes: 64 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
-  rotation: { rows: 24, bytes: 32 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
-}
 
 const Hash = s.base64urlBytes(SIZES.hash)
 
@@ -99,42 +87,20 @@ async function grantKey(c: EdgeContext): Promise<Response> {
   // This is a bit mask of the rights that the token does not give.
   const withheldRights = lease.denied
   const maySend = (withheldRights & DENIED.send) === 0
+  const role = maySend ? 'write' : 'read'
+
+  const { denied } = getBody(c, KeyRequest)
+  const payer = await getPayer(c)
 
   let key: RoomKey
   try {
-    key = await requestKey(c, room, maySend ? 'write' : 'read')
+    key = await runJob(c, 'grantRoomKey', { room, userId: c.get('userId'), role, denied, payer })
   } catch (error) {
     return refuseFailure(c, error)
   }
 
   const refusal = await checkAccessAgain(c, withheldRights)
   return refusal ?? c.json(key)
-}
-
-/**
- * Asks the backend for the key. If that involves creating the document, or follows a rotation that
- * the user has caused, we charge the user's storage budget and ask again.
- */
-async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']): Promise<RoomKey> {
-  const { denied: refusedKey } = getBody(c, KeyRequest)
-  const request = { room, userId: c.get('userId'), role, denied: refusedKey }
-
-  const answer = await runJob(c, 'grantRoomKey', { ...request, isPaid: false })
-  if (!('mustPayFor' in answer)) {
-    return answer
-  }
-
-  // Removing a stolen device rotates the key, and that device may have used up the user's storage
-  // budget. The user must still get the new key, so we let `pay` use the part of the budget
-  // that is reserved for recovery.
-  if (answer.mustPayFor === 'rotation') {
-    c.set('mayUseReserve', true)
-  }
-
-  await pay(c, COSTS[answer.mustPayFor])
-
-  // With `isPaid`, the backend never asks for a payment.
-  return (await runJob(c, 'grantRoomKey', { ...request, isPaid: true })) as RoomKey
 }
 
 /**
@@ -169,7 +135,7 @@ async function checkAccessAgain(
  * we report most errors as `edge-busy`.
  */
 function refuseFailure(c: EdgeContext, error: unknown): Response {
-  // `pay` throws `quota`, which the edge's error handler answers in the same way for all routes.
+  // The edge's error handler answers an exhausted quota in the same way for all routes.
   if (!(error instanceof WaypostError) || error.code === 'quota') {
     throw error
   }

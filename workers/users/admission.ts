@@ -12,7 +12,7 @@ import { isRevoked } from '../../protocol/users/token-rules.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import type { RequestRefusal } from '../core/refusal.ts'
 import { issuedAtMs } from './caller.ts'
-import { cachedOwnerEntry, cachedUserState, invalidateCachedUser } from './directory.ts'
+import { cachedOwnerEntry, cachedUserState, currentUserState, getDirectoryShard, invalidateCachedUser } from './directory.ts'
 import { userRefusal } from './refusals.ts'
 
 /**
@@ -42,9 +42,15 @@ export async function admitUser(
     invalidateCachedUser(c, userId)
   }
 
-  // The identity usually belongs to the token's user, so the second lookup is rarely needed.
-  const { entry, ...revocations } = await cachedUserState(c, userId)
-  const owner = entry?.id === callerId ? entry : await cachedOwnerEntry(c, callerId)
+  const { state, isUnclaimed } = await lookUpCaller(c, userId, callerId)
+  const { entry, ...revocations } = state
+
+  // The identity usually belongs to the token's user or to nobody, so this lookup is rarely needed.
+  let owner = entry
+  if (entry?.id !== callerId) {
+    owner = isUnclaimed ? undefined : await cachedOwnerEntry(c, callerId)
+  }
+
   const refusal = checkOwner(owner, { callerId, userId })
   if (refusal !== undefined) {
     return refusal
@@ -60,6 +66,23 @@ export async function admitUser(
   c.set('mayUseReserve', mayUseReserve(owner))
 
   return undefined
+}
+
+/**
+ * An enrolment needs the user's current state, and may bring a new identity. So it asks the
+ * identity's shard at the same time, instead of finding out afterwards that it has to.
+ */
+async function lookUpCaller(c: EdgeContext, userId: string, callerId: PeerId) {
+  const isEnrolment = c.req.path.endsWith('/v1/users/me')
+  if (!isEnrolment) {
+    return { state: await cachedUserState(c, userId), isUnclaimed: false }
+  }
+
+  const [state, claimant] = await Promise.all([
+    currentUserState(c, userId),
+    getDirectoryShard(c, callerId).claimant(callerId),
+  ])
+  return { state, isUnclaimed: claimant === undefined }
 }
 
 /** `owner` is the entry of the user who has or had the caller's identity, if there is one. */

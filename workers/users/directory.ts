@@ -47,6 +47,29 @@ export function cachedOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry 
   return readCached(c, entryByPeer, id, () => findOwnerEntry(c, id))
 }
 
+/** An enrolment's later calls to other objects take about this long at Cloudflare anyway. */
+const OWN_READ_AGE_MS_MAX = 250
+/** The uncached state that each request has read for its own user, and when that arrived. */
+const ownReads = new WeakMap<Request, { readonly state: UserState; readonly atMs: number }>()
+
+/**
+ * Resolves to the state of the request's user, bypassing the isolate's cache. The access check and
+ * the handler share one read. The body arrives between them, so a caller could hold it back until
+ * its token has been revoked. After such a delay, we read again.
+ */
+export async function currentUserState(c: EdgeContext, userId: string): Promise<UserState> {
+  const earlier = ownReads.get(c.req.raw)
+  if (earlier !== undefined && Date.now() - earlier.atMs <= OWN_READ_AGE_MS_MAX) {
+    return earlier.state
+  }
+
+  invalidateCachedUser(c, userId)
+  const state = await cachedUserState(c, userId)
+  ownReads.set(c.req.raw, { state, atMs: Date.now() })
+
+  return state
+}
+
 function readCached<Value>(
   c: EdgeContext,
   cache: SharedLoads<Value>,

@@ -10,6 +10,7 @@
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   type Applicant,
@@ -25,7 +26,7 @@ import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
-import { entryCost, getDirectoryShard, invalidateCachedUser } from './directory.ts'
+import { currentUserState, entryCost, getDirectoryShard, invalidateCachedUser } from './directory.ts'
 import { isUserRefusal, type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 
@@ -52,11 +53,8 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
     mayReplace: callerMayReplace(c),
   }
 
-  // The token was checked against a cache, which may not show a recent revocation. We check again
-  // with fresh data, so that a stolen device that has just lost access cannot spend the reserve.
-  const { entry: existingEntry, ...revocations } = await getDirectoryShard(c, userId).userState(
-    userId,
-  )
+  // This is not cached, so that a stolen device that has just lost access cannot spend the reserve.
+  const { entry: existingEntry, ...revocations } = await currentUserState(c, userId)
   if (isRevoked(applicant, revocations)) {
     return refuseWith(c, userRefusal('token-expired'))
   }
@@ -66,12 +64,25 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
   // paid from the reserve. `pay` and the device store read that from the context.
   c.set('mayUseReserve', existingEntry !== undefined)
 
-  const entry = await writeEntry(c, existingEntry, applicant, request)
+  // The user's shard makes the real decision. We first apply the same rules to our copy of the
+  // entry, so that a refused enrolment writes nothing and leaves no claim on the identity.
+  const predicted = applyEnrolment(existingEntry, applicant, request, Date.now())
+  if (isEnrolRefusal(predicted)) {
+    return refuseWith(c, userRefusal(predicted))
+  }
+
+  // A user's first device need not wait for the entry, because an identity that belongs to no user
+  // may open its mailbox anyway.
+  const addDevice = lazy(async () => findDeviceStore(c)?.add(c, id, request.device))
+  const isNewIdentity = existingEntry?.id !== id
+  const [entry] = await Promise.all([
+    isNewIdentity ? writeEntry(c, applicant, request) : predicted,
+    existingEntry === undefined ? addDevice() : undefined,
+  ])
   if (isUserRefusal(entry)) {
     return refuseWith(c, userRefusal(entry))
   }
 
-  const isNewIdentity = existingEntry?.id !== id
   if (isNewIdentity) {
     invalidateCachedUser(c, userId, [id, ...entry.previousIds])
     await retirePreviousIdentity(c, entry)
@@ -81,7 +92,7 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
     await resumeRetirement(c, entry)
   }
 
-  const refusal = await findDeviceStore(c)?.add(c, id, request.device)
+  const refusal = await addDevice()
   if (refusal !== undefined) {
     return refuseWith(c, userRefusal(refusal))
   }
@@ -92,22 +103,10 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
 /** Resolves to the user's entry after the enrolment, or to the reason why that is refused. */
 async function writeEntry(
   c: EdgeContext,
-  existingEntry: UserEntry | undefined,
   applicant: Applicant,
   request: EnrolRequest,
 ): Promise<UserEntry | UserRefusal> {
   const { userId, id } = applicant
-  if (existingEntry?.id === id) {
-    return existingEntry
-  }
-
-  // The user's shard makes the real decision. We first apply the same rules to our copy of the
-  // entry, so that a refused enrolment writes nothing and leaves no claim on the identity.
-  const predicted = applyEnrolment(existingEntry, applicant, request, Date.now())
-  if (isEnrolRefusal(predicted)) {
-    return predicted
-  }
-
   const requestBody = c.get('bodyBytes')
   await pay(c, entryCost(requestBody.length))
 

@@ -16,6 +16,7 @@ export const getRoomKeys = oncePer(
     new RoomKeys({
       host: context.host,
       nowMs: wallClockMs,
+      pay: (payer, cost) => context.host.pay(payer, cost),
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withRoster: (room, work) =>
         context.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),

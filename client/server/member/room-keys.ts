@@ -14,9 +14,13 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
+import { withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../../protocol/documents/room-key.ts'
-import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
+import type { BackendHost } from '../../../protocol/server/backend-host.ts'
+import type { JobInput } from '../../../protocol/server/jobs.ts'
 import {
   type AccessChange,
   afterChange,
@@ -36,16 +40,26 @@ import { ROTATIONS_PER_JOB, RoomRotations, type RotationPorts } from './room-rot
  */
 const REREAD_INTERVAL_MS = 10_000
 
+/**
+ * The backend's own writes are not charged to any storage budget, so we charge the user who causes
+ * them. Creating a room's document writes the document's object, and its list of members both there
+ * and in the backend.
+ */
+const COSTS = {
+  room: { rows: 32, bytes: 64 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
+  rotation: { rows: 24, bytes: 32 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
+}
+
 /** The user's token is valid, but allows no role in the room. */
 const TOKEN_WITHOUT_ACCESS: AccessChange = { kind: 'newToken', role: 'none' }
 
 export interface RoomKeyPorts extends RotationPorts {
+  readonly pay: BackendHost['pay']
   /** Resolves to the secret from which the users with this role derive their keys. */
   deriveSeed(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
 
 type GrantRequest = JobInput<'grantRoomKey'>
-type GrantResult = JobResult<'grantRoomKey'>
 
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
@@ -60,24 +74,23 @@ export class RoomKeys {
 
   /**
    * Resolves to the room's key for a role. A room's first key, and the first key after a rotation
-   * that this user has caused, are charged to the user's storage budget. In those cases, this
-   * resolves to `{ mustPayFor }` instead, and the caller must charge it and repeat with `isPaid`.
+   * that this user has caused, are charged to the request's `payer`.
    */
-  grant(request: GrantRequest): Promise<GrantResult> {
-    const { room, userId, role, isPaid } = request
-    return this.#rotations.runExclusively(room, async (): Promise<GrantResult> => {
-      await this.#rotations.scheduleAllIfRestored()
-
-      if (!isPaid && this.#records.room(room) === undefined) {
-        return { mustPayFor: 'room' }
-      }
+  grant(request: GrantRequest): Promise<RoomKey> {
+    const { room, userId, role, payer } = request
+    return this.#rotations.runExclusively(room, async () => {
+      const isNewRoom = this.#records.room(room) === undefined
+      await Promise.all([
+        this.#rotations.scheduleAllIfRestored(),
+        isNewRoom ? this.#ports.pay(payer, COSTS.room) : undefined,
+      ])
 
       // A token need not name a user. Revocations go by user id, so there is nothing to record.
       if (userId === undefined) {
         return this.#deriveKey(await this.#ensureCurrentEpoch(request), role)
       }
 
-      return this.#grantToUser(userId, request)
+      return this.#grantToUser(userId, request, { isPaid: isNewRoom })
     })
   }
 
@@ -141,8 +154,8 @@ export class RoomKeys {
     return this.#rotations.rotateDue()
   }
 
-  async #grantToUser(userId: string, request: GrantRequest): Promise<GrantResult> {
-    const { room, role, isPaid } = request
+  async #grantToUser(userId: string, request: GrantRequest, { isPaid }: { readonly isPaid: boolean }): Promise<RoomKey> {
+    const { room, role, payer } = request
     this.#checkRate(userId, room)
 
     // The user may hold a key that allows more than this role does, which must then be rotated.
@@ -151,7 +164,12 @@ export class RoomKeys {
     const epoch = await this.#ensureCurrentEpoch(request)
     const holder = this.#records.holder(userId, room)
     if (!isPaid && owesStorageCharge(holder, epoch.generation)) {
-      return { mustPayFor: 'rotation' }
+      // Removing a stolen device rotates the key, and that device may have used up the user's
+      // budget. The user must still get the new key, so this may draw on the reserve.
+      await this.#ports.pay(withReserve(payer), COSTS.rotation)
+
+      // A revocation may have arrived while we waited, so we start again.
+      return this.#grantToUser(userId, request, { isPaid: true })
     }
 
     this.#recordGrant(userId, room, holder, { generation: epoch.generation, role })

@@ -164,6 +164,22 @@ it('enforces the fixed limits that only Cloudflare has', async () => {
   expect(await get(edge, 'address')).toBe('error code: 1003')
 })
 
+it('fails objects that call each other in the eighth round, unless they reuse a stub', async () => {
+  await using edge = await startFixture({ cloud: { latencyMs: 0 } })
+  expect(await get(edge, 'one-stub?100')).toBe('done')
+  expect(await edge.deepestCall()).toEqual([
+    'GET /one-stub',
+    'Notes.converse',
+    'Notes.bounce',
+    'Notes.bounce',
+  ])
+
+  expect(await get(edge, 'new-stubs?7')).toBe('done')
+  expect(await get(edge, 'new-stubs?8')).toContain('Subrequest depth limit exceeded')
+  expect(await get(edge, 'nested?15')).toBe('done')
+  expect(await get(edge, 'nested?16')).toContain('Subrequest depth limit exceeded')
+})
+
 it('refuses variables that are too large or too many, and keeps the previous deployment', async () => {
   const large = { WORD: 'x'.repeat(5_121) }
   await expect(startFixture({ vars: large })).rejects.toThrow('WORD has 5121 bytes')

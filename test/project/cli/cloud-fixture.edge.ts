@@ -77,6 +77,22 @@ export class Notes extends DurableObject<Env> {
     this.ctx.storage.kv.put('note', { start: new Uint8Array(bytes).subarray(0, 1) })
   }
 
+  /** Lets this object and another call each other, `count` times in all. */
+  async bounce(count: number, otherName: string): Promise<void> {
+    if (count > 1) {
+      await this.env.NOTES.getByName(otherName).bounce(count - 1, this.ctx.id.name ?? '')
+    }
+  }
+
+  /** Calls another object in a loop. Nothing is nested, but that object always calls back. */
+  async converse(rounds: number, reusesStub: boolean): Promise<void> {
+    const first = this.env.NOTES.getByName('other')
+
+    for (let round = 0; round < rounds; round++) {
+      await (reusesStub ? first : this.env.NOTES.getByName('other')).bounce(2, 'notes')
+    }
+  }
+
   async forward(): Promise<void> {
     await this.env.NOTES.getByName('other').hello()
     this.ctx.waitUntil(this.env.NOTES.getByName('background').hello())
@@ -87,6 +103,9 @@ export class Notes extends DurableObject<Env> {
 const LIMITED: Readonly<Record<string, (amount: number, env: Env) => Promise<unknown>>> = {
   blob: (bytes, env) => env.NOTES.getByName('notes').storeBlob(bytes),
   view: (bytes, env) => env.NOTES.getByName('notes').storeView(bytes),
+  nested: (count, env) => env.NOTES.getByName('notes').bounce(count, 'other'),
+  'new-stubs': (rounds, env) => env.NOTES.getByName('notes').converse(rounds, false),
+  'one-stub': (rounds, env) => env.NOTES.getByName('notes').converse(rounds, true),
 
   async subrequests(count) {
     const url = 'https://example.com/'

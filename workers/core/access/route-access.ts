@@ -102,8 +102,13 @@ async function admitPeer(
     return refuseDenied(c, peer, lease, route)
   }
 
-  // 3. The user may have revoked the token since it was issued.
-  const revocation = await findRevocation(c, peer)
+  // 3. The user may have revoked the token since it was issued. The blacklist may need a call to an
+  // object too, so we have our copy of it refreshed at the same time.
+  const mayRefreshBans = !isOpenEdge && !rule.isForRecovery
+  const [revocation] = await Promise.all([
+    findRevocation(c, peer),
+    mayRefreshBans ? findBan(c, peer) : undefined,
+  ])
   if (revocation !== undefined) {
     return revocation
   }

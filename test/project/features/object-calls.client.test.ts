@@ -1,0 +1,75 @@
+// Guards two properties of calls to Durable Objects that cost nothing locally. At Cloudflare, each
+// sequential call may take 100 ms, and calls that nest more than 16 deep fail.
+
+import { expect, it } from 'vitest'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import { openDocument } from '../../../client/documents/index.ts'
+import { createBackend } from '../../../client/server/index.ts'
+import { openClient } from '../../support/clients.ts'
+import { startCloudEdge } from '../../support/cloud-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
+import { newUser, openUser } from '../../support/users.ts'
+import { subscribe } from '../../topics/subscribers.ts'
+
+async function lastRequest(edge: TestEdge, pathEnd: string) {
+  const request = (await edge.requests()).findLast(({ path }) => path.endsWith(pathEnd))
+  expect(request?.status).toBe(200)
+
+  return request ?? { chain: [], calls: [] }
+}
+
+it('keeps the sequential calls of a first login and a first document few, even in new isolates', async () => {
+  // With this latency, parallel calls overlap even on a busy machine.
+  await using edge = await startCloudEdge({
+    vars: { TOKEN_SECRET },
+    cloud: { requestsPerIsolate: 1, latencyMs: 200 },
+  })
+
+  const ada = await openUser(edge.url, newUser('ada'))
+  const login = await lastRequest(edge, '/users/me')
+  console.log('LOGIN', login)
+  expect.soft(login.chain.length, login.chain.join(' > ')).toBeLessThanOrEqual(4)
+  expect.soft(login.calls.filter((call) => call.endsWith('.userState'))).toHaveLength(1)
+
+  await (await openDocument(ada, { room: 'first' })).sync()
+  const { chain } = await lastRequest(edge, '/first/document')
+  console.log('DOC', await lastRequest(edge, '/first/document'))
+  expect.soft(chain.length, chain.join(' > ')).toBeLessThanOrEqual(8)
+  await (await openDocument(ada, { room: 'second' })).sync()
+  console.log('DOC2', await lastRequest(edge, '/second/document'))
+})
+
+it('keeps calls shallow in a tree of relays, through messages, hibernation and revocations', async () => {
+  await using edge = await startCloudEdge({
+    vars: { TOKEN_SECRET, TEST_TOPIC_SOCKETS_MAX: 2 },
+    cloud: { latencyMs: 2, evictionsPerSecond: 10, plan: 'paid' },
+  })
+  const backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
+
+  // The root takes two subscribers and its six children two each, so the last go a level deeper.
+  const subscribers: Awaited<ReturnType<typeof subscribe>>[] = []
+  for (let number = 0; number < 16; number++) {
+    subscribers.push(await subscribe(edge.url, 'news', {}, withAccess({ userId: `user-${number}` })))
+  }
+
+  const member = await openClient(edge.url, withAccess({ userId: 'user-0' }))
+  await (await openDocument(await member.join('board'))).sync()
+  console.log('JOINED', await edge.deepestCall())
+
+  // Twelve rounds are more than objects that call each other survive at Cloudflare.
+  for (let round = 0; round < 12; round++) {
+    const senders = subscribers.filter((_, number) => number % 4 === round % 4)
+    await Promise.all(senders.map(({ topic }) => topic.send(round)))
+    await backend.revoke(`user-${round % 2 === 0 ? 0 : 15}`)
+
+    for (const subscriber of subscribers) {
+      const expected = senders.filter((sender) => sender !== subscriber).length
+      const countReceived = () => subscriber.messages.filter((value) => value === round).length
+      await expect.poll(countReceived).toBe(expected)
+    }
+    console.log('ROUND', (await edge.deepestCall()).join(' > '))
+  }
+
+  const deepest = await edge.deepestCall()
+  expect(deepest.length, deepest.join(' > ')).toBeLessThanOrEqual(16)
+}, 120_000)
