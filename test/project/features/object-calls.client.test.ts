@@ -67,8 +67,10 @@ it('keeps calls shallow in a tree of relays, through messages, hibernation and r
     }
   }
 
+  // Each round reaches at least seven other relays.
+  expect((await edge.meters()).by.calls['TopicRelay.relay']).toBeGreaterThanOrEqual(12 * 7)
+
+  // We measure four or five. It varies with the event during which a relay first uses a stub.
   const deepest = await edge.deepestCall()
-  const relayCalls = deepest.filter((call) => call === 'TopicRelay.relay')
-  expect(relayCalls.length, deepest.join(' > ')).toBeGreaterThanOrEqual(3)
-  expect(deepest.length, deepest.join(' > ')).toBeLessThanOrEqual(16)
+  expect(deepest.length, deepest.join(' > ')).toBeLessThanOrEqual(10)
 }, 120_000)
