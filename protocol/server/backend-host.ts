@@ -5,11 +5,10 @@
 // storage and an alarm (`BackendHost`), and passes it the server's requests, which are called jobs
 // (`JobRunner`).
 
-import type { RawValuesOf } from '../core/edge/settings/setting-types.ts'
-import type { BACKEND_SETTINGS } from './settings.ts'
-
 import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Payer } from '../core/edge/budget/payer.ts'
+import type { RawValuesOf } from '../core/edge/settings/setting-types.ts'
+import type { BACKEND_SETTINGS } from './settings.ts'
 
 /** What the Durable Object provides. */
 export interface BackendHost {

@@ -114,7 +114,11 @@ it('refuses an enrolment whose body was held back until its token had been revok
       return fetch(url, init)
     }
 
-    const slowInit = { ...init, body: new ReadableStream({ start: revokeThenSend }), duplex: 'half' }
+    const slowInit = {
+      ...init,
+      body: new ReadableStream({ start: revokeThenSend }),
+      duplex: 'half',
+    }
     const response = await fetch(url, slowInit)
     refusals.push((await response.clone().json()).error?.code)
     return response

@@ -99,7 +99,12 @@ async function callObject(
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
   const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
   target.callerStack ??= caller.object?.newestStack ?? caller.stack
-  const callee = newInvocation(`${record.label}.${name}`, record, caller.allCalls, target.callerStack)
+  const callee = newInvocation(
+    `${record.label}.${name}`,
+    record,
+    caller.allCalls,
+    target.callerStack,
+  )
   checkDepth(callee)
 
   const { callId, finish } = beginCall(caller, callee)

@@ -12,7 +12,13 @@ import { isRevoked } from '../../protocol/users/token-rules.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import type { RequestRefusal } from '../core/refusal.ts'
 import { issuedAtMs } from './caller.ts'
-import { cachedOwnerEntry, cachedUserState, currentUserState, getDirectoryShard, invalidateCachedUser } from './directory.ts'
+import {
+  cachedOwnerEntry,
+  cachedUserState,
+  currentUserState,
+  getDirectoryShard,
+  invalidateCachedUser,
+} from './directory.ts'
 import { userRefusal } from './refusals.ts'
 
 /**

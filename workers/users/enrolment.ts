@@ -26,7 +26,12 @@ import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
-import { currentUserState, entryCost, getDirectoryShard, invalidateCachedUser } from './directory.ts'
+import {
+  currentUserState,
+  entryCost,
+  getDirectoryShard,
+  invalidateCachedUser,
+} from './directory.ts'
 import { isUserRefusal, type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 

@@ -154,7 +154,11 @@ export class RoomKeys {
     return this.#rotations.rotateDue()
   }
 
-  async #grantToUser(userId: string, request: GrantRequest, { isPaid }: { readonly isPaid: boolean }): Promise<RoomKey> {
+  async #grantToUser(
+    userId: string,
+    request: GrantRequest,
+    { isPaid }: { readonly isPaid: boolean },
+  ): Promise<RoomKey> {
     const { room, role, payer } = request
     this.#checkRate(userId, room)
 

@@ -30,8 +30,8 @@ it('keeps the sequential calls of a first login and a first document few, even i
   expect(login.chain.length, login.chain.join(' > ')).toBeLessThanOrEqual(4)
   expect(login.calls.filter((call) => call.endsWith('.userState'))).toHaveLength(1)
 
-  // We measure ten. The backend opens its mailbox at the same time, and a call that happens to start
-  // after one of those has finished counts as having waited for it.
+  // We measure ten. The backend opens its mailbox at the same time, and a call that happens to
+  // start after one of those has finished counts as having waited for it.
   await (await openDocument(ada, { room: 'first' })).sync()
   const { chain, calls } = await lastRequest(edge, '/first/document')
   expect(chain.length, chain.join(' > ')).toBeLessThanOrEqual(12)
@@ -48,7 +48,9 @@ it('keeps calls shallow in a tree of relays, through messages, hibernation and r
   // The root takes two subscribers and its six children two each, so the last go a level deeper.
   const subscribers: Awaited<ReturnType<typeof subscribe>>[] = []
   for (let number = 0; number < 16; number++) {
-    subscribers.push(await subscribe(edge.url, 'news', {}, withAccess({ userId: `user-${number}` })))
+    subscribers.push(
+      await subscribe(edge.url, 'news', {}, withAccess({ userId: `user-${number}` })),
+    )
   }
 
   const member = await openClient(edge.url, withAccess({ userId: 'user-0' }))
