@@ -5,6 +5,8 @@
 // storage and an alarm (`BackendHost`), and passes it the server's requests, which are called jobs
 // (`JobRunner`).
 
+import type { Cost } from '../core/edge/budget/machine.ts'
+import type { Payer } from '../core/edge/budget/payer.ts'
 import type { RawValuesOf } from '../core/edge/settings/setting-types.ts'
 import type { BACKEND_SETTINGS } from './settings.ts'
 
@@ -17,6 +19,8 @@ export interface BackendHost {
   readonly safeguard: Safeguard
   /** Changes whenever the store is restored from a backup. */
   readonly restoreId: string
+  /** Charges a storage budget of this network. Rejects with a quota error if that has run out. */
+  pay(payer: Payer, cost: Cost): Promise<void>
   /** Sets the time of the next call of `JobRunner.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
 }
