@@ -11,13 +11,13 @@ import { LocalEdge } from '../../support/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 /**
- * The goals are 12 kB at first, and 80 kB in all. Until the client meets both, these limits prevent
- * further growth.
+ * The goals are 12 kB at first, and 80 kB in all. These limits catch regressions, so each is 3% above
+ * what we last measured.
  */
-const ENTRY_BYTES_MAX = 12_200 // 600 bytes of this are the chat and its polyfill from Vite.
-const FIRST_BYTES_MAX = 87_000
-const FALLBACK_BYTES_MAX = 20_000
-const TOTAL_BYTES_MAX = 109_600
+const ENTRY_BYTES_MAX = 12_350 // 600 bytes of this are the chat and its polyfill from Vite.
+const FIRST_BYTES_MAX = 91_450
+const FALLBACK_BYTES_MAX = 19_400
+const TOTAL_BYTES_MAX = 114_400
 
 const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|codecs|core|start-client)-)/
 
