@@ -1,6 +1,6 @@
 // The doctor finds out why peers cannot connect. This is its list of checks, which both
-// `npx waypost doctor` (cli/doctor/index.ts) and the dashboard (dashboard/doctor) run and then render.
-// It is in the core so that it works without any feature. Applications never load it.
+// `npx waypost doctor` (cli/doctor/index.ts) and the dashboard (dashboard/doctor) run and then
+// render. It is in the core so that it works without any feature. Applications never load it.
 
 import { openParts } from '../client-parts.ts'
 import { Edges } from '../edge/edges.ts'

@@ -11,8 +11,8 @@ import { LocalEdge } from '../../support/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 /**
- * The goals are 12 kB at first, and 80 kB in all. These limits catch regressions, so each is 3% above
- * what we last measured.
+ * The goals are 12 kB at first, and 80 kB in all. These limits catch regressions, so each is 3%
+ * above what we last measured.
  */
 const ENTRY_BYTES_MAX = 12_350 // 600 bytes of this are the chat and its polyfill from Vite.
 const FIRST_BYTES_MAX = 91_450
