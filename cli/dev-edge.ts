@@ -73,12 +73,15 @@ export function throwEdgeStopped(): never {
 }
 
 /**
- * If Miniflare is not installed beside Waypost, we take the one that comes with our tested wrangler,
- * which a deploy needs anyway. That of the application's wrangler may have other options.
+ * If Miniflare is not installed beside Waypost, we take the one that comes with our tested
+ * wrangler, which a deploy needs anyway. That of the application's wrangler may have other options.
  */
 function hostOptions(): HostOptions {
   const isInstalled = new Project(WAYPOST_FOLDER).hasInstalled('miniflare')
-  return { resolveFrom: isInstalled ? WAYPOST_FOLDER : toolFolder('wrangler'), handlesSignals: true }
+  return {
+    resolveFrom: isInstalled ? WAYPOST_FOLDER : toolFolder('wrangler'),
+    handlesSignals: true,
+  }
 }
 
 async function startPlain(project: Project, port: number): Promise<LocalEdge> {

@@ -29,7 +29,11 @@ export interface Card {
 }
 
 export const FIRST_CARDS: readonly Pick<Card, 'text' | 'column' | 'from'>[] = [
-  { column: 'todo', from: 'cy', text: 'Sign in as a colleague in a private window, and move a card' },
+  {
+    column: 'todo',
+    from: 'cy',
+    text: 'Sign in as a colleague in a private window, and move a card',
+  },
   { column: 'todo', from: 'bob', text: 'Go offline, add a card, and come back' },
   { column: 'doing', from: 'ada', text: 'Plan the launch in a shared document' },
   { column: 'doing', from: 'bob', text: 'Collect questions from the pilot' },

@@ -24,7 +24,8 @@ it('lists each system once', () => {
 })
 
 it('says why each partial row is partial', () => {
-  const unexplained = /\*\*Partial(?!\*\*( by decision| until it runs at Cloudflare|, a missed goal))/
+  const unexplained =
+    /\*\*Partial(?!\*\*( by decision| until it runs at Cloudflare|, a missed goal))/
 
   expect(rows.filter((row) => unexplained.test(row))).toEqual([])
 })

@@ -2,9 +2,9 @@
 // dependency on Yjs, and a Web Worker. This folder is copied into each application.
 
 import { connect } from 'waypost'
+import { openDht } from 'waypost/dht'
 import { openDocument } from 'waypost/documents'
 import { openCompute } from 'waypost/experimental/compute'
-import { openDht } from 'waypost/dht'
 
 export async function exercise(edge) {
   const name = crypto.randomUUID()
