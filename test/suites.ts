@@ -55,7 +55,7 @@ const STANDARD = [
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
   'core/edge-connection/transport.client',
-  'core/api/forgery.client',
+  'core/api/{file-labels,forgery}.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
@@ -88,9 +88,10 @@ const INTEGRATION = [
   'project/{repository/test-runner,cli/turn-setup}.client',
   'core/streams/streams.client',
   'dag/dag.client',
+  'project/features/object-calls.client',
 
   // The way from a clone or the package to a running app.
-  'project/cli/{start.faults,wrangler-deploy.client,wrangler-dev.client}',
+  'project/cli/{doctor.client,start.faults,wrangler-deploy.client,wrangler-dev.client}',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 
@@ -99,8 +100,11 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'server/{early-join,hostile-callers,login,login-*,secrets}.client',
+  'project/cli/serve-bodies.build',
+  'server/{backend-rooms,early-join,hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
+  'server/erase-user.client',
+  'project/docs/example-logins.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.

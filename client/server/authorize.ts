@@ -16,6 +16,7 @@ import {
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../protocol/core/access/login.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/visits.ts'
@@ -83,16 +84,17 @@ export async function authorize(
   checkLoginAccess(access)
   checkKnownUsers(knownUsers, secrets)
 
+  const { network } = transport
   const { userId } = access
   const loggedInAtMs = access.loggedInAt?.getTime()
-  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, userId)
+  const login: Login = { network, userId, loggedInAtMs }
+  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, login)
 
   // A login can be ended only if the application says when it began.
   if (LOGIN_ENDING_ACTIONS.includes(action) && loggedInAtMs === undefined) {
     return refuseLogin('untracked')
   }
 
-  const login: Login = { network: transport.network, userId, loggedInAtMs }
   const waitMs = applyRateLimit(login, action, nowMs)
   if (waitMs > 0) {
     return tooManyRequests(waitMs)
@@ -118,19 +120,21 @@ export async function authorize(
   // The page wants to reach a user who has never logged in, and so has no published keys. We
   // publish them if the application allows that contact through `knownUsers`.
   if (action === 'add-user' && missingUserId && (await isKnownUser(knownUsers, missingUserId))) {
-    await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
+    const server = { transport, identitySecret: secrets.IDENTITY_SECRET }
+    await addUsers(server, [missingUserId]).catch(ignoreIfErased)
   }
 
   // `createToken` throws if the secret is missing or too short.
   const token = await createToken(secrets.TOKEN_SECRET ?? '', {
     ...access,
-    networks: [transport.network],
+    network,
     issuedAt: new Date(nowMs),
     mayReplaceIdentity: outcome.mayReplace,
   })
 
   const grant: LoginGrant = {
     userId,
+    network,
     token,
     id: outcome.id, // The peer id of the user's current identity.
     claims: access.claims,
@@ -146,11 +150,13 @@ export async function authorize(
 }
 
 /**
- * The page names the user for whom it was opened. If someone else has logged in since, the page
- * must not act on that login, for example by ending it. So its request becomes a plain `connect`.
+ * The page names the user for whom it was opened. If someone else has logged in since, or the user
+ * has moved to another network, the page must not act on that login, for example by ending it. So
+ * its request becomes a plain `connect`.
  */
-function restrictToUser(request: LoginRequest, userId: string): LoginRequest {
-  const isSameUser = (request.userId ?? userId) === userId
+function restrictToUser(request: LoginRequest, { network, userId }: Login): LoginRequest {
+  const isSameUser =
+    (request.userId ?? userId) === userId && (request.network ?? network) === network
   return isSameUser ? request : { action: 'connect' }
 }
 
@@ -194,6 +200,13 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
   }
 
   return isKnown
+}
+
+/** An erased user cannot be added. The page finds that out when it repeats its lookup. */
+function ignoreIfErased(error: unknown): void {
+  if (!(error instanceof WaypostError && error.reason === 'user-unknown')) {
+    throw error
+  }
 }
 
 /**

@@ -16,6 +16,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
@@ -76,7 +77,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
-  readonly #budget = new Budget(this.env, Date.now, logFailure)
+  readonly #budget = new Budget(
+    this.env,
+    networkOfRoom(this.ctx.id.name ?? ''),
+    Date.now,
+    logFailure,
+  )
   readonly #attachments = new AttachmentList(this.ctx, this.env)
   readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendLiveFrame(frame))
   readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
@@ -337,6 +343,18 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#alarm.onFired()
     this.sockets.closeExpired()
     await this.#eraser.eraseWhatIsDue()
+  }
+
+  /** Erases the catalogue of a user who is being erased, with the shares that wait in it. */
+  async erase(): Promise<void> {
+    while (!this.#attachments.isEmpty) {
+      await this.#attachments.deleteBatch()
+    }
+
+    const freedBytes = this.#server.log.bytes
+    await this.#eraseEverything()
+    this.#alarm.forget()
+    await this.#budget.release(freedBytes)
   }
 
   /** Closes the sockets, and leaves the object as if it had never been used. */

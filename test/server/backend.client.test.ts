@@ -15,9 +15,9 @@ import {
 } from '../../client/server/index.ts'
 import { findUser, listDevices, verifyUser } from '../../client/users/api.ts'
 import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
-import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
 import { Browser } from './login-app.ts'
 
@@ -203,54 +203,6 @@ describe('users who have never logged in', () => {
       expect(bodies.some((body) => body.includes(userId))).toBe(true)
       expect(bodies.some((body) => body.includes(secret))).toBe(false)
     }
-  })
-})
-
-describe('rooms', () => {
-  it('online() lists each user once, and nobody notices it', async () => {
-    const name = newRoom()
-    expect(await backend.online(name)).toEqual([])
-
-    const ada = withAccess({ userId: 'ada', claims: { role: 'lead' } })
-    const room = await (await openClient(edge.url, ada)).join(name)
-    await (await openClient(edge.url, ada)).join(name)
-    await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
-    const events: unknown[] = []
-    room.on('server', (server) => events.push(server))
-
-    expect(await backend.online(name)).toMatchObject([
-      { userId: 'ada', claims: { role: 'lead' } },
-      { userId: 'bob' },
-    ])
-    expect(events).toEqual([])
-  })
-
-  it('the server sends as a member that is listed apart, and then leaves', async () => {
-    const name = newRoom()
-    await backend.send('toasts', 'to nobody', { to: { room: name } })
-    const room = await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
-    expect(room.host.isSelf).toBe(true)
-
-    const seen: unknown[] = []
-    room.on('join', () => seen.push('join'))
-    room.on('leave', () => seen.push('leave'))
-    room.channel('toasts').on('message', (message, { from }) => {
-      const servers = room.servers.map(({ userId }) => userId)
-      seen.push({ message, from: from.userId, peers: room.peers.length, servers })
-    })
-    await backend.send('toasts', 'deployed', { to: { room: name } })
-
-    await expect.poll(() => room.servers).toEqual([])
-    expect(seen).toEqual([{ ...fromServer('deployed'), peers: 0, servers: [SERVER_USER_ID] }])
-  })
-
-  it('sending to a room with a password fails', async () => {
-    const name = newRoom()
-    const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
-    await ada.join(name, { password: 'a password of this test' })
-
-    const sending = backend.send('toasts', 'deployed', { to: { room: name } })
-    expect(await codeOf(sending)).toBe('wrong-password')
   })
 })
 
