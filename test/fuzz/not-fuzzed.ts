@@ -51,6 +51,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'durable-objects/mail/sqlite-owner-store.ts',
     'protocol/attachments/service.ts#parseObjectName',
     'protocol/core/access/lease.ts',
+    'protocol/core/edge/compat/object-name.ts',
     'protocol/core/edge/service-object.ts',
     'protocol/core/identity/storage/entry-encryption.ts',
     'protocol/core/identity/storage/passphrase-encryption.ts',

@@ -1,7 +1,7 @@
 // Reserves the PeerJS id of a disconnected client, so that an attacker cannot take it after a crash
-// or a forced close. The shard in index.ts calls `reserve` when a client with a random id connects,
-// and `reserveBriefly` or `release` when a client leaves. There is no alarm: `findOwner` sweeps
-// away the expired reservations from time to time.
+// or a forced close. The shard in server.ts calls `reserve` when a client with a random id
+// connects, and `reserveBriefly` or `release` when a client leaves. There is no alarm: `findOwner`
+// sweeps away the expired reservations from time to time.
 
 import { PEERJS_RESERVED_MS } from '../../../protocol/compat/peerjs/signals.ts'
 

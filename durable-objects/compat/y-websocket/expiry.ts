@@ -1,6 +1,7 @@
 // Decides when an idle Yjs document is deleted. Documents expire only on an edge without access
-// control, where those of anonymous users would otherwise accumulate. index.ts calls `startOrRenew`
-// when a client uses such a document, and `handleAlarm` when the object's alarm fires.
+// control, where those of anonymous users would otherwise accumulate. server.ts calls
+// `startOrRenew` when a client uses such a document, and `handleAlarm` when the object's alarm
+// fires.
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'

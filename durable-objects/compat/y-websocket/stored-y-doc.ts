@@ -1,4 +1,4 @@
-// The Yjs document behind the y-websocket object in index.ts. `apply` merges updates into it,
+// The Yjs document behind the y-websocket object in server.ts. `apply` merges updates into it,
 // charges the resulting change to the storage budget, and stores that change in update-log.ts
 // before returning it. The document is loaded on first use, so cursor traffic can wake an object
 // without causing database reads.

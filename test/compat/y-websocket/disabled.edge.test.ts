@@ -4,7 +4,7 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished } from 'vitest'
-import { yWebsocket } from '../../../durable-objects/compat/y-websocket/feature.ts'
+import { yWebsocket } from '../../../durable-objects/compat/y-websocket/index.ts'
 import { EdgeObject } from '../../../durable-objects/core/edge-object.ts'
 import { AWARENESS_QUERY } from '../../../protocol/compat/y-websocket/frames.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
