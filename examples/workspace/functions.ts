@@ -6,6 +6,7 @@
 // `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with
 // `npx waypost wrangler secret put NAME --name my-app`.
 import { type Context, Hono } from 'hono'
+import { bodyLimit } from 'hono/body-limit'
 import { getSignedCookie, setSignedCookie } from 'hono/cookie'
 import { csrf } from 'hono/csrf'
 import { createBackend } from 'waypost/server'
@@ -26,6 +27,8 @@ const app = new Hono<{ Bindings: Env }>().basePath('/api')
 
 // Without this, a form on another site could sign a visitor in as someone else.
 app.use(csrf())
+// Parsing a large body would let any stranger use up the server's memory.
+app.use(bodyLimit({ maxSize: 10_000 }))
 
 app.post('/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()

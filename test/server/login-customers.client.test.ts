@@ -23,7 +23,7 @@ interface App {
   readonly customerOf: Map<string, string>
   handle(request: Request, session: object): Promise<Response>
   announce(customer: string, text: string): Promise<void>
-  move(userId: string, customer: string): Promise<void>
+  move(userId: string, from: string, to: string): Promise<void>
 }
 
 const AS_ADMIN = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
@@ -181,7 +181,9 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
   await handbook.members.add({ userId: 'bob' }, 'write')
   await handbook.sync()
 
-  await app.move('mia', 'globex')
+  // The first attempt has changed the database, and then failed to reach the edge.
+  app.customerOf.set('mia', 'globex')
+  await app.move('mia', 'acme', 'globex')
   await expect.poll(() => before.location.reload).toHaveBeenCalled()
   plan.doc.getText().insert(0, 'Written after Mia left')
   await plan.sync()

@@ -77,7 +77,7 @@ it('reports received bytes only for the size, name and type that the user has ac
     offer(8),
     offer(25),
     offer(8, 0, { name: 'other.exe' }),
-    offer(8, 0, { type: 'text/html' }),
+    offer(8, 0, { type: 'image/png' }),
   ]
 
   expect((await Promise.all(offers)).map((file) => file.receivedBytes)).toEqual([

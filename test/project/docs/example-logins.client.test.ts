@@ -104,6 +104,13 @@ describe.each([
 
     expect([response.status, response.headers.get('Set-Cookie')]).toEqual([403, null])
   })
+
+  it('refuses a large body instead of parsing it', async () => {
+    const body = new Array(100_000).fill({})
+    const response = await post(apps[name], '/api/login', body, { Origin: ORIGIN })
+
+    expect(response.status).toBe(413)
+  })
 })
 
 it("lets only the admin remove someone from the tutorial's team, whose open page then closes", async () => {
