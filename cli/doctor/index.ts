@@ -57,8 +57,12 @@ export async function doctor(address = LOCAL_EDGE, options: DoctorOptions = {}):
   const software = `Waypost ${VERSION} on Node ${process.versions.node} (${process.platform})`
   say(`Checking ${givenUrl.origin}${givenUrl.pathname} with ${software}\n`)
 
-  await waitForAddress(givenUrl, options.isNew ?? false)
+  // The first deploy gets an address at workers.dev, and the doctor is often the next command.
+  await waitForAddress(givenUrl, options.isNew ?? givenUrl.hostname.endsWith('.workers.dev'))
   const url = await findEdge(givenUrl)
+  if (url !== givenUrl) {
+    say(`The edge is at ${url.pathname}\n`)
+  }
 
   const findings: Finding[] = []
   for await (const finding of runChecks(await nodePlatform(url, options))) {
@@ -79,7 +83,7 @@ export async function doctor(address = LOCAL_EDGE, options: DoctorOptions = {}):
     throw new CommandError(shortenAddresses(lines.join('\n')), shortenAddresses(advice))
   }
 
-  say(`\n${describeVerdict('This machine', findings)}`)
+  say(`\nThe edge has passed every step that ran. ${describeVerdict('This machine', findings)}`)
   if (!isLocal(url)) {
     say(`On another device, open ${url.origin}${url.pathname}#doctor`)
   }
@@ -105,7 +109,7 @@ async function waitForAddress(url: URL, isNew: boolean): Promise<void> {
 }
 
 /**
- * Says what the address lacks, if waiting can help. Unless we know that it is new, we wait only for
+ * Says what the address lacks, if waiting can help. Unless it may be new, we wait only for
  * a certificate, because a typing error would otherwise take minutes to show.
  */
 async function findObstacle(url: URL, isNew: boolean): Promise<string | undefined> {

@@ -89,8 +89,8 @@ export async function* runJourney(
   options: JourneyOptions,
 ): AsyncGenerator<Finding> {
   if (credentials === undefined) {
-    const { skipped } = outcomes('journey', 'Rooms, mail, documents and the DHT')
-    yield skipped('They cannot be checked without access to the edge.')
+    const { bad } = outcomes('journey', 'Rooms, mail, documents and the DHT')
+    yield bad('They cannot be checked without access to the edge.', platform.tokenAdvice)
     return
   }
 

@@ -83,7 +83,10 @@ describe('a backup', () => {
     const edge = await restoreWith(NEW_SECRETS)
     const browser = await logIn(edge, NEW_SECRETS, 'invented')
     const thief = await browser.connect()
-    await expect(openDocument(thief, { room: ROOM })).rejects.toThrow('IDENTITY_SECRET')
+    await expect(openDocument(thief, { room: ROOM })).rejects.toMatchObject({
+      message: expect.stringContaining('IDENTITY_SECRET'),
+      hint: expect.stringContaining('Put the former value back'),
+    })
     expect(await codeOf(browser.backend.readDocument(ROOM))).toBe('identity-conflict')
 
     // The thief owns this edge, and so can give its backend and its users new identities.
@@ -146,7 +149,7 @@ it("gives a user, the backend and a room's document other keys in each network",
 
     // The login must arrive at the same keys that the server has published for this user.
     await backend.addUsers(['admin'])
-    const admin = await openClient(edge.url, { auth, network, directory: join(folder, network) })
+    const admin = await openClient(edge.url, { auth, directory: join(folder, network) })
     const board = await openDocument(admin, { room: ROOM })
 
     return [admin.id, (await findUser(admin, SERVER_USER_ID)).id, board.url]

@@ -1,9 +1,12 @@
 // The routes that report a network's health, and what waits in its clients and mailboxes.
 
+import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/put-request.ts'
 import { HEALTH_STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { checkBudgetCached } from '../core/routes/health-checks.ts'
 import * as s from '../core/schema.ts'
 import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 
@@ -186,10 +189,26 @@ export const healthRoutes: Routes = {
 
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const { health } = await getNetworkStatus(c, network)
-  const body: s.TypeOf<typeof Health> = { network, refreshMs: cacheLifetimeMs(c), ...health }
+  const [{ health }, problem] = await Promise.all([
+    getNetworkStatus(c, network),
+    findStorageProblem(c, network),
+  ])
 
-  return c.json(body)
+  const body: s.TypeOf<typeof Health> = { network, refreshMs: cacheLifetimeMs(c), ...health }
+  if (problem === undefined) {
+    return c.json(body)
+  }
+
+  return c.json({ ...body, status: 'unhealthy', reasons: [`The edge cannot store: ${problem}.`] })
+}
+
+/** An edge that cannot write stores no reports either, so they would never show this. */
+async function findStorageProblem(c: EdgeContext, network: string): Promise<string | undefined> {
+  const { reason, value } = await checkBudgetCached(c)
+
+  // If the check got an answer, its reason is about the budget of the default network alone.
+  const isOtherBudget = value !== undefined && chargedNetwork(c.env, network) !== DEFAULT_NETWORK
+  return isOtherBudget ? undefined : reason
 }
 
 async function queueStats(c: EdgeContext): Promise<Response> {

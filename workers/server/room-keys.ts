@@ -149,5 +149,8 @@ function refuseFailure(c: EdgeContext, error: unknown): Response {
     return refuse(c, 429, code, message, { retryAfterMs: retryAfterMs ?? 0 })
   }
 
-  return refuse(c, 503, 'edge-busy', `the backend could not supply the room's key: ${message}`)
+  // Clients take the text after a semicolon as their hint, instead of blaming the network.
+  const advice = code === 'identity-conflict' ? `; ${error.hint}` : ''
+  const problem = `the backend could not supply the room's key: ${message}`
+  return refuse(c, 503, 'edge-busy', problem + advice)
 }

@@ -303,6 +303,10 @@ it("reports Cloudflare's own limits as the cause of a failure", async () => {
     status: 'quota',
     reason: expect.stringContaining('rows written'),
   })
+  expect(await (await fetch(`${edge.url}/network/health`)).json()).toMatchObject({
+    status: 'unhealthy',
+    reasons: [expect.stringContaining('rows written')],
+  })
   await edge.setLimits({ objectRequests: 0 })
   await edge.replaceIsolates()
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*requests/)

@@ -67,9 +67,10 @@ it('the doctor works on a closed edge, and never blames the network for a refusa
   const ADMIN_TOKEN = 'an-admin-token-of-thirty-two-characters'
   await edge.restart({ TOKEN_SECRET, ADMIN_TOKEN, ICE_SERVERS: '[]' })
   onTestFinished(() => void vi.unstubAllEnvs())
-  const withoutToken = await examine(edge.url)
-  expect(withoutToken).toContain('The remaining checks need a token')
-  expect(withoutToken).toContain('WAYPOST_TOKEN')
+  await expect(examine(edge.url)).rejects.toMatchObject({
+    message: expect.stringContaining('cannot be checked without access'),
+    hint: expect.stringContaining('WAYPOST_TOKEN'),
+  })
 
   vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)
   vi.stubEnv('ADMIN_TOKEN', ADMIN_TOKEN)
