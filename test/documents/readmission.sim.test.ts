@@ -16,7 +16,15 @@ async function logIn() {
   const auth = async () => {
     const token = await team.token({ userId: 'ada', ...access })
     const secret = await team.secret('ada')
-    const grant = { network: 'default', userId: 'ada', token, secret, issuesSecrets: true, loggedInAtMs: 1, ...access }
+    const grant = {
+      network: 'default',
+      userId: 'ada',
+      token,
+      secret,
+      issuesSecrets: true,
+      loggedInAtMs: 1,
+      ...access,
+    }
 
     // The body of a real Response would be read outside virtual time.
     return Object.assign(new Response(), { text: async () => JSON.stringify(grant) })

@@ -132,7 +132,14 @@ it('says that it cannot sign out offline, before it mentions unsent work', async
     }
 
     const [token, secret] = [await team.token({ userId: 'ada' }), await team.secret('ada')]
-    const grant = { network: 'default', userId: 'ada', token, secret, issuesSecrets: true, loggedInAtMs: 1 }
+    const grant = {
+      network: 'default',
+      userId: 'ada',
+      token,
+      secret,
+      issuesSecrets: true,
+      loggedInAtMs: 1,
+    }
 
     // The body of a real Response would be read outside virtual time.
     return Object.assign(new Response(), { text: async () => JSON.stringify(grant) })

@@ -1,7 +1,7 @@
 // The routes that report a network's health, and what waits in its clients and mailboxes.
 
-import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
+import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/put-request.ts'
 import { HEALTH_STATUSES } from '../../protocol/monitoring/health-status.ts'
