@@ -57,7 +57,7 @@ export { runSchema, type SchemaResult } from './channels/run-schema.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'
-export { isServerUser, toContact } from './base/endpoint.ts'
+export { toContact } from './base/endpoint.ts'
 export { sendAbortedError } from './link/deliveries.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 

@@ -6,6 +6,7 @@
 // sent it, so a member can change no presence but its own. There are no timers: a peer is listed
 // until its last route closes.
 
+import { isServerUser } from '../../protocol/core/access/server-user.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
@@ -17,7 +18,7 @@ import {
   type RoomPeer,
   type RoomSelf,
 } from '../core/index.ts'
-import { isServerUser, mergePresence } from '../core/internals.ts'
+import { mergePresence } from '../core/internals.ts'
 
 export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 

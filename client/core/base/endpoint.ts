@@ -1,7 +1,6 @@
 // Describes the other end of a link. A peer can run several clients at once, and each of them is an
 // *endpoint*.
 
-import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import type { Contact, Via } from '../api.ts'
@@ -22,11 +21,6 @@ export interface Endpoint {
 
 /** How messages travel on a link: directly, or through the relay. A mailbox is not a link. */
 export type LinkVia = Exclude<Via, 'mailbox'>
-
-/** True for the application's server. This is the edge's word, so it must never hide a member. */
-export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean {
-  return user?.userId === SERVER_USER_ID
-}
 
 /** Returns what the application sees of an endpoint: its peer id, and any user and claims. */
 export function toContact({ id, access }: Endpoint): Contact {

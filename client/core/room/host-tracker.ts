@@ -11,12 +11,13 @@
 //   disconnected  The edge has noticed a member's loss. That takes about five seconds if a link is
 //                 waiting for the host and so has it probed, and otherwise up to 40.
 
+import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import { lacks } from '../../../protocol/core/room/client/member-access.ts'
 import { type KnownMember, NOT_CONNECTED } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Fields, RoomHost } from '../api.ts'
-import { type Endpoint, isServerUser, toContact } from '../base/endpoint.ts'
+import { type Endpoint, toContact } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 interface HostCallbacks {

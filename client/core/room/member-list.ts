@@ -5,6 +5,7 @@
 // *current* from its arrival until its departure, and *listed* from its `join` event until its
 // `leave` event. Its entry outlasts both, until its last messages have been delivered.
 
+import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import {
   type KnownMember,
   lacks,
@@ -12,7 +13,7 @@ import {
 } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
-import { isServerUser, toContact } from '../base/endpoint.ts'
+import { toContact } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 
 export interface MemberEntry {

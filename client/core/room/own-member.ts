@@ -4,11 +4,12 @@
 // separately and may be slower. So our messages carry the presence too, until one of them has been
 // sent successfully. Later messages of the same priority cannot overtake that one.
 
+import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type { Contact, Fields, HandleState, Room } from '../api.ts'
-import { type Endpoint, isServerUser } from '../base/endpoint.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { UpdateCounter } from './client-services.ts'

@@ -8,3 +8,8 @@
  * dm.on('message', (text, { from }) => from.userId === SERVER_USER_ID && show(text))
  */
 export const SERVER_USER_ID = 'waypost:server'
+
+/** True for the application's server. This is the edge's word, so it must never hide a member. */
+export function isServerUser(user: { readonly userId?: string | undefined } | undefined): boolean {
+  return user?.userId === SERVER_USER_ID
+}
