@@ -202,9 +202,12 @@ async function networkHealth(c: EdgeContext): Promise<Response> {
   return c.json({ ...body, status: 'unhealthy', reasons: [`The edge cannot store: ${problem}.`] })
 }
 
+/** Each check is an object request, and an open dashboard asks for the health all day. */
+const STORAGE_CHECK_AGE_MS_MAX = 120_000
+
 /** An edge that cannot write stores no reports either, so they would never show this. */
 async function findStorageProblem(c: EdgeContext, network: string): Promise<string | undefined> {
-  const { reason, value } = await checkBudgetCached(c)
+  const { reason, value } = await checkBudgetCached(c, STORAGE_CHECK_AGE_MS_MAX)
 
   // If the check got an answer, its reason is about the budget of the default network alone.
   const isOtherBudget = value !== undefined && chargedNetwork(c.env, network) !== DEFAULT_NETWORK

@@ -48,8 +48,11 @@ export async function checkBudget(
  * that created it has ended. Sharing this one is safe, because the metrics middleware keeps that
  * request alive until its handler has finished.
  */
-export function checkBudgetCached(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
-  if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
+export function checkBudgetCached(
+  c: EdgeContext,
+  ageMsMax = CHECK_CACHE_MS,
+): Promise<CheckResult<BudgetStatus>> {
+  if (cached === undefined || Date.now() - cached.atMs >= ageMsMax) {
     cached = { atMs: Date.now(), check: checkBudget(c) }
   }
 
