@@ -67,6 +67,12 @@ it('the doctor works on a closed edge, and never blames the network for a refusa
   const ADMIN_TOKEN = 'an-admin-token-of-thirty-two-characters'
   await edge.restart({ TOKEN_SECRET, ADMIN_TOKEN, ICE_SERVERS: '[]' })
   onTestFinished(() => void vi.unstubAllEnvs())
+
+  // In the repository's root, the doctor would find the secrets that `npm start` has left there.
+  const folder = process.cwd()
+  process.chdir(import.meta.dirname)
+  onTestFinished(() => process.chdir(folder))
+
   await expect(examine(edge.url)).rejects.toMatchObject({
     message: expect.stringContaining('cannot be checked without access'),
     hint: expect.stringContaining('WAYPOST_TOKEN'),
