@@ -15,11 +15,9 @@ import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
 import { ReplayCache } from '../../protocol/core/admission/replay-cache.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { type AdmissionSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import type { SessionSuite } from '../../protocol/core/identity/keys.ts'
 import { Misconfigured } from './errors.ts'
 import type { Env } from './feature.ts'
 import { settings } from './settings/settings.ts'
@@ -59,9 +57,6 @@ const subtle = crypto.subtle as unknown as Subtle
  * the previous secret.
  */
 export const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
-
-/** The algorithms that derive a client's session id from its secret. */
-export const sessionSuite: SessionSuite = { hash, ed25519: nativeEd25519(subtle) }
 
 export const hashText = (text: string) => hash.sha256(utf8(text))
 

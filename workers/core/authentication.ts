@@ -27,7 +27,7 @@ import {
 } from '../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from './access/authorization.ts'
 import { issuePass, passChallenge } from './admission.ts'
-import { getKeyRing, hash, sessionSuite } from './admission-context.ts'
+import { getKeyRing, hash } from './admission-context.ts'
 import { BEARER, readBearer } from './bearer.ts'
 import type { EdgeContext } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
@@ -136,7 +136,7 @@ async function authenticateJoin(
 
   // The client's join frame holds its session secret. We replace that with the session id derived
   // from it, because the other members of the room will see this field.
-  const session = await deriveSessionId(sessionSuite, join.peer, join.session)
+  const session = await deriveSessionId(hash, join.peer, join.session)
   c.set('join', { ...join, session })
 
   // A new client sends its pass request in place of a pass, which saves it a round trip.

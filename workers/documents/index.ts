@@ -12,7 +12,7 @@ import { SESSION_BYTES } from '../../protocol/core/wire/join-request.ts'
 import { valuesWithPrefix } from '../../protocol/core/wire/subprotocols.ts'
 import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
-import { sessionSuite } from '../core/admission-context.ts'
+import { hash } from '../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
@@ -118,7 +118,7 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
   const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   const secret = join?.session ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
 
-  return toBase64url(await deriveSessionId(sessionSuite, c.get('pass').subject, secret))
+  return toBase64url(await deriveSessionId(hash, c.get('pass').subject, secret))
 }
 
 /**

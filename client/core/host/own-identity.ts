@@ -14,7 +14,7 @@ export function toFeatureIdentity(
   identity: Identity,
   feature: string,
 ): FeatureIdentity {
-  const { sessionSecret, featureKey, key, ...publicFields } = identity
+  const { sessionSecret, connectionKey, featureKey, key, ...publicFields } = identity
 
   // An ephemeral identity has no feature key, and its secrets need not outlive the client.
   const rootSecret = featureKey ?? suite.random(32)

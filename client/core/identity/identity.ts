@@ -5,13 +5,9 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import {
-  deriveSessionId,
-  identityFromSeed,
-  type Signer,
-} from '../../../protocol/core/identity/keys.ts'
+import { type ConnectionKey, createSession } from '../../../protocol/core/identity/credentials.ts'
+import { identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
 
 /** A signing key, together with the session of one client. */
 export interface Identity {
@@ -27,6 +23,8 @@ export interface Identity {
   readonly session: Uint8Array
   /** The session's id is derived from this secret, with which we prove that it is ours. */
   readonly sessionSecret: Uint8Array
+  /** Signs what this client sends to other peers. */
+  readonly connectionKey: ConnectionKey
 
   // Only an identity that is stored on the device has the next two fields.
 
@@ -56,15 +54,9 @@ export async function newIdentity(suite: Suite): Promise<EphemeralIdentity> {
 }
 
 /** Gives a key a new random session. */
-export async function withSession(suite: Suite, { key, id }: Signer): Promise<Identity> {
-  const sessionSecret = suite.random(SESSION_BYTES)
-  const session = await deriveSessionId(suite, id, sessionSecret)
-  return {
-    id: peerIdText(id),
-    bytes: id,
-    key,
-    session,
-    connectionId: toBase64url(session),
-    sessionSecret,
-  }
+export async function withSession(suite: Suite, signer: Signer): Promise<Identity> {
+  const { key, id } = signer
+  const keys = await createSession(suite, signer)
+
+  return { ...keys, id: peerIdText(id), bytes: id, key, connectionId: toBase64url(keys.session) }
 }

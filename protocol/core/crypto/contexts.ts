@@ -10,10 +10,11 @@ import { utf8 } from '../base/bytes.ts'
 export const CONTEXTS = {
   // For a client's request for a pass.
   pass: utf8('waypost/1 pass'),
-  // Each role has its own context, so that a peer's signature cannot be sent back to it as the
-  // other side's signature.
-  handshakeResponder: utf8('waypost/1 handshake responder'),
-  handshakeInitiator: utf8('waypost/1 handshake initiator'),
+  // For an endpoint's connection key, its cards, and the keys that it sends to other endpoints.
+  connectionKey: utf8('waypost/1 connection key'),
+  card: utf8('waypost/1 card'),
+  pairKey: utf8('waypost/1 pair key'),
+
   // For the frames that a member sends to its room.
   roomFrame: utf8('waypost/1 room frame'),
 } as const
@@ -37,7 +38,8 @@ export const PEER_ID_LABEL = /* @__PURE__ */ utf8('waypost/1 peer id')
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 /** For the hash by which a pass names its network. */
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
-/** These 16 bytes and a session's secret make up the seed of the session's connection key. */
-export const CONNECTION_SEED_LABEL = /* @__PURE__ */ utf8('waypost/1 client')
-/** For a session id, which is a hash of the peer id and the connection key. */
+/** For the hash of a session's secret. */
+export const SESSION_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 session secret')
+
+/** For a session id, which is a hash of the peer id, that hash, and the connection key. */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')

@@ -1,9 +1,8 @@
 // The keys of a peer's identity. The peer id is a hash of its kind and of both its public keys
 // (crypto/identity-keys.ts).
 
-import { concat, equalBytes } from '../base/bytes.ts'
-import { CONNECTION_SEED_LABEL, PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
-import type { Ed25519Key } from '../crypto/ed25519.ts'
+import { equalBytes } from '../base/bytes.ts'
+import { PEER_ID_LABEL, SESSION_LABEL, SESSION_SECRET_LABEL } from '../crypto/contexts.ts'
 import { toIdPreimage } from '../crypto/identity-keys.ts'
 import {
   checkSize,
@@ -37,37 +36,34 @@ export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array)
   return equalBytes(await derivePeerId(hash, publicKey), id)
 }
 
-export type SessionSuite = Pick<Suite, 'hash' | 'ed25519'>
-
 /**
- * Derives an endpoint's session id from its peer id and a secret. All members of a room see the
- * session id, but only the endpoint that knows the secret can resume the session, and no other peer
- * can obtain the same id.
+ * Derives an endpoint's session id from its peer id and its *session secret*, which consists of 16
+ * random bytes and the endpoint's public connection key (credentials.ts). All members of a room see
+ * the id, but only the endpoint and the edge know the random bytes, so nobody else can resume the
+ * session. No other peer, and no other connection key, can have the same id.
  */
 export async function deriveSessionId(
-  suite: SessionSuite,
+  hash: Hash,
   peer: Uint8Array,
   secret: Uint8Array,
 ): Promise<Uint8Array> {
-  const { publicKey } = await deriveConnectionKey(suite, secret)
-  return sessionIdOfKey(suite.hash, peer, publicKey)
+  const secretHash = await hashSessionSecret(hash, secret)
+  return sessionIdOf(hash, peer, secretHash, secret.subarray(SESSION_BYTES))
 }
 
-/**
- * An endpoint shows its session secret only to the edge. To other peers, it proves that the session
- * is its own by signing with this *connection key* (session/handshake/connection-proof.ts).
- */
-export function deriveConnectionKey(suite: SessionSuite, secret: Uint8Array): Promise<Ed25519Key> {
-  // Ed25519 hashes its seed. The label goes first, because WebKitGTK refuses a leading zero byte.
-  return suite.ed25519.signingKey(concat([CONNECTION_SEED_LABEL, secret]))
+/** What an endpoint shows other peers in place of its secret's random bytes. */
+export async function hashSessionSecret(hash: Hash, secret: Uint8Array): Promise<Uint8Array> {
+  const digest = await hash.sha256(SESSION_SECRET_LABEL, secret.subarray(0, SESSION_BYTES))
+  return digest.slice(0, SESSION_BYTES)
 }
 
-export async function sessionIdOfKey(
+export async function sessionIdOf(
   hash: Hash,
   peer: Uint8Array,
-  publicKey: Uint8Array,
+  secretHash: Uint8Array,
+  connectionKey: Uint8Array,
 ): Promise<Uint8Array> {
-  const digest = await hash.sha256(SESSION_LABEL, peer, publicKey)
+  const digest = await hash.sha256(SESSION_LABEL, peer, secretHash, connectionKey)
   return digest.slice(0, SESSION_BYTES)
 }
 

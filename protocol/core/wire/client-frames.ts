@@ -1,115 +1,54 @@
 // Encodes and decodes the frames that a client uses once its socket is open, which is all of them
-// except `join` and those of signal-frames.ts. frame-registry.ts assigns their type numbers, and
+// except `join`. frame-registry.ts assigns their type numbers, and
 // WIRE.md has an example of each.
 //
-// Most frames pass between a client and a room. There, a member's *address* is the number by which
-// frames name it, and a *position* is the number of an entry in the room's *log* of joins, leaves
-// and messages. The other frames pass between two peers over their *link*, an encrypted connection
-// with several ordered *lanes*.
+// A member's *address* is the number by which frames name it. Times are those of the room's clock,
+// which never gives the same time twice, so they also say in which order things have happened.
 
 import * as t from '../base/basic-codecs.ts'
-import { lookUpName } from '../base/bytes.ts'
-import { NO_BYTES } from '../base/units.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
-import {
-  ADDRESS_AT,
-  FRAME,
-  LANE,
-  type Lane,
-  LEFT,
-  PAYLOAD_AT,
-  REFUSAL,
-  REJECTION,
-  SESSION_BYTES,
-  UNDELIVERABLE,
-} from './frame-registry.ts'
-
-export interface LinkDataFrame {
-  readonly kind: 'linkData'
-  /** Increases whenever the sender has lost its state, and numbers its fragments from 0 again. */
-  readonly epoch: number
-  readonly lane: Lane
-  /** Whether this is the first fragment of a message, and whether it is the last. */
-  readonly first: boolean
-  readonly last: boolean
-  readonly seq: number
-  /**
-   * The sender's oldest unacknowledged sequence number. A receiver that has not seen this epoch
-   * before starts there.
-   */
-  readonly base: number
-  readonly fragment: Uint8Array
-}
-
-/** The flags byte of `linkData` has the lane in its two lowest bits. */
-const LANE_MASK = 3
-const FLAG_FIRST = 4
-const FLAG_LAST = 8
-
-/** This codec is written by hand for speed, because the frame carries all application data. */
-const linkData: t.Codec<LinkDataFrame> = {
-  write: (frame, to) => {
-    const firstFlag = frame.first ? FLAG_FIRST : 0
-    const lastFlag = frame.last ? FLAG_LAST : 0
-    const flags = LANE[frame.lane] | firstFlag | lastFlag
-
-    to.u32(frame.epoch).u8(flags).u32(frame.seq).u32(frame.base).bytes(frame.fragment)
-  },
-  read: (from) => {
-    const epoch = from.u32()
-    const flags = from.u8()
-    if (flags > (LANE_MASK | FLAG_FIRST | FLAG_LAST)) {
-      t.badValue()
-    }
-
-    return {
-      kind: 'linkData',
-      epoch,
-      lane: lookUpName(LANE, flags & LANE_MASK) ?? t.badValue(),
-      first: (flags & FLAG_FIRST) !== 0,
-      last: (flags & FLAG_LAST) !== 0,
-      seq: from.u32(),
-      base: from.u32(),
-      fragment: from.rest(),
-    }
-  },
-}
+import { FRAME, MEMBER_STATE, REFUSAL, SESSION_BYTES } from './frame-registry.ts'
 
 export const peer = t.bytes(PEER_ID_BYTES)
 /** Identifies one running client, such as a tab, among those of its peer. */
 export const session = t.bytes(SESSION_BYTES)
 
+/**
+ * Identifies one of a member's broadcasts, and says whom it is for: those who had joined by
+ * `seenAtMs`, the latest change of the roster that the sender knew. Before the first, both are 0.
+ */
+export const mark = t.record({ number: t.u32, seenAtMs: t.u48 })
+
+/** What the room says about a member. The same *listing* serves for the roster and for changes. */
 export const rosterMember = t.record({
   address: t.u32,
   peer,
   session,
-  /** The position of the member's join in the room's log. */
-  joinPosition: t.u32,
-  /**
-   * Since when the member has been connected without interruption, by the edge's clock. No two
-   * members have the same value. It is 0 while the member is reconnecting.
-   */
-  connectedAtMs: t.u48,
+  state: t.code(MEMBER_STATE),
+  /** When the member joined. */
+  sinceMs: t.u48,
+  /** When it got this state. For a connected member, that is when its current socket joined. */
+  changedAtMs: t.u48,
+  /** Its latest broadcast that the room has logged, even before a restart. */
+  mark,
   /** Opaque to the room, and fixed until the member leaves. */
   credentials: t.sized(t.rest, t.u8),
   metadata: t.sized(t.rest),
 })
 
-const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 /** The address is the receiver's on the way to the room, and the sender's on the way from it. */
 const forwarded = { address: t.u32, payload: t.rest }
-/** A client picks this number for a request, and recognizes the answer by it. */
-const requestId = t.u32
-
 /**
- * The room's first frame on a new socket: its limits, and the member's place in its log. The log
- * entries that the member has missed follow, and then the `roster`.
+ * The room's first frame on a new socket. The `logged` frames that the member has missed follow,
+ * and then the `roster`.
  */
 const welcome = t.record({
   version: t.u8,
   /** True if the socket continues an existing membership. */
   resumed: t.flag,
-  /** True if the others got our *hello*, the first message of our handshake with each of them. */
+  /** True if members may have come and gone since the join's position, whom the roster omits. */
+  hasGap: t.flag,
+  /** True if the others got the join's `hello`. */
   greeted: t.flag,
   address: t.u32,
   keepAliveMs: t.u32,
@@ -120,12 +59,11 @@ const welcome = t.record({
   tokensBurst: t.u32,
   bytesPerSecond: t.u32,
   bytesBurst: t.u32,
-  /** Identifies the log to which the positions refer. */
-  logId: t.u48,
-  /** The position of the log's newest entry. */
-  position: t.u32,
-  joinPosition: t.u32,
-  connectedAtMs: t.u48,
+  /** Since when the room has had sockets without interruption. A restart changes it. */
+  openedAtMs: t.u48,
+  /** When this membership began. */
+  sinceMs: t.u48,
+  /** When this socket joined, which the others see as its `changedAtMs`. */
   nowMs: t.u48,
 })
 
@@ -140,16 +78,10 @@ export const CLIENT_LAYOUTS = {
   welcome: t.extensible(welcome),
   /** The room lists its members in one or more of these frames, and marks the `last`. */
   roster: { last: t.flag, members: t.list(rosterMember) },
-  /** `hello` starts the newcomer's handshake with us. It is empty in large rooms. */
-  joined: { member: rosterMember, hello: t.rest },
-  left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
-  reconnecting: { address: t.u32 },
-  /** A reconnecting member has a new socket. */
-  returned: { member: rosterMember },
+  /** A member has a new state. In a small room, a newcomer's `hello` comes with its first. */
+  member: { member: rosterMember, hello: t.rest },
   /** After the room has restarted, a client names the members that have not returned yet. */
   awaiting: { members: t.list(t.record({ peer, session })) },
-  /** Someone who is no longer in the room has lost access. */
-  revoked: { position: t.u32, peer, session },
   metadata: { address: t.u32, metadata: t.rest },
 
   // Keeping the socket and its credentials in order.
@@ -170,68 +102,20 @@ export const CLIENT_LAYOUTS = {
   // Payloads that the room forwards to other members, or appends to its log.
   relay: forwarded, // a link's frame, for one member
   broadcast: forwarded, // unreliable data, for all members
-  signal: forwarded, // a step in setting up a connection to one member
   /** The room confirms an `append` with `appended`, and sends it to the others as `logged`. */
-  append: { token: requestId, payload: t.rest },
-  appended: { position: t.u32, token: requestId },
-  logged: { position: t.u32, address: t.u32, payload: t.rest },
-  undeliverable: { address: t.u32, reason: t.code(UNDELIVERABLE) },
-
-  // The traffic of a link.
-  linkData,
-  linkAck: {
-    epoch: t.u32,
-    lane: t.code(LANE),
-    /** The sequence number of the first fragment that has not arrived. */
-    next: t.u32,
-    windowBytes: t.u32,
-    /**
-     * The messages before `next` that the receiver will not deliver, each identified by the
-     * sequence number of its last fragment.
-     */
-    rejected: t.list(rejectedMessage),
-  },
-  linkDatagram: { data: t.rest },
-  linkPing: { token: requestId },
-  linkPong: { token: requestId },
+  append: { mark, payload: t.rest },
+  appended: { number: t.u32 },
+  logged: { atMs: t.u48, address: t.u32, payload: t.rest },
 }
 
 const FRAMES = t.union(CLIENT_LAYOUTS, { numbers: FRAME })
 
 export type ClientFrame = t.Infer<typeof FRAMES>
 export type RosterMember = t.Infer<typeof rosterMember>
-export type RejectedMessage = t.Infer<typeof rejectedMessage>
+export type Mark = t.Infer<typeof mark>
 
 export function encode(frame: ClientFrame): Uint8Array<ArrayBuffer> {
   return t.encode(FRAMES, frame)
-}
-
-/**
- * Returns a data frame as its header and its data, so that the data is not copied. Other frames are
- * a single piece.
- */
-export function encodeInPieces(frame: ClientFrame): readonly Uint8Array[] {
-  return frame.kind === 'linkData'
-    ? [encode({ ...frame, fragment: NO_BYTES }), frame.fragment]
-    : [encode(frame)]
-}
-
-/**
- * Builds a relay frame without copying the payload, by writing the header in front of it. The
- * caller must have left `PAYLOAD_AT` bytes free there.
- */
-export function relayInPlace(address: number, payload: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(
-    payload.buffer,
-    payload.byteOffset - PAYLOAD_AT,
-    PAYLOAD_AT + payload.length,
-  )
-
-  const view = new DataView(frame.buffer, frame.byteOffset, PAYLOAD_AT)
-  view.setUint8(0, FRAME.relay)
-  view.setUint32(ADDRESS_AT, address)
-
-  return frame
 }
 
 /** Byte fields are views of the input. Returns undefined if the frame is malformed. */

@@ -1,24 +1,26 @@
-// Encodes and decodes all frames of the core: those of client-frames.ts and signal-frames.ts, and
+// Encodes and decodes all frames of the core: those of client-frames.ts, and
 // `join`, with which a client asks to enter a room. Only the edge reads a join, so a page does not
 // load this file.
 
 import * as t from '../base/basic-codecs.ts'
 import { WireError } from '../base/bytes.ts'
-import { CLIENT_LAYOUTS, peer, session } from './client-frames.ts'
+import { CLIENT_LAYOUTS, mark, peer } from './client-frames.ts'
 import { FRAME } from './frame-registry.ts'
 import { type Join, writeJoin } from './join-request.ts'
-import { SIGNAL_LAYOUTS } from './signal-frames.ts'
 
-export type { LinkDataFrame, RejectedMessage, RosterMember } from './client-frames.ts'
-export type { Lane } from './frame-registry.ts'
-export type { SignalFrame } from './signal-frames.ts'
+export type { Mark, RosterMember } from './client-frames.ts'
 
 // `Join` in join-request.ts describes the fields of these two parts of a join.
-const joinStart = t.record({ version: t.u8, peer, session, hello: t.sized(t.rest) })
+const joinStart = t.record({
+  version: t.u8,
+  peer,
+  session: t.sized(t.rest, t.u8),
+  hello: t.sized(t.rest),
+})
 const membership = t.record({
-  logId: t.u48,
-  position: t.u32,
-  term: t.u48,
+  positionMs: t.u48,
+  wantsReplay: t.flag,
+  mark,
   credentials: t.rest,
 })
 
@@ -38,14 +40,13 @@ const join: t.Codec<Join> = {
   },
 }
 
-const FRAMES = t.union({ ...CLIENT_LAYOUTS, ...SIGNAL_LAYOUTS, join }, { numbers: FRAME })
+const FRAMES = t.union({ ...CLIENT_LAYOUTS, join }, { numbers: FRAME })
 
 export type Frame = t.Infer<typeof FRAMES>
 export type FrameOf<Kind extends Frame['kind']> = Extract<Frame, { kind: Kind }>
 export type JoinFrame = FrameOf<'join'>
 export type WelcomeFrame = FrameOf<'welcome'>
 export type AccessFrame = FrameOf<'access'>
-export type LinkFrame = FrameOf<'linkData' | 'linkAck' | 'linkDatagram' | 'linkPing' | 'linkPong'>
 
 export function encode(frame: Frame): Uint8Array<ArrayBuffer> {
   return t.encode(FRAMES, frame)

@@ -29,22 +29,23 @@ export interface Join {
   /** The client's peer id. */
   readonly peer: Uint8Array
   /**
-   * Tells one running client from the peer's others. The client sends a secret here, and the Worker
-   * replaces it with the public id that it derives from that secret.
+   * Tells one running client from the peer's others. The client sends its session secret here, and
+   * the Worker replaces it with the public id that it derives from that (../identity/keys.ts).
    */
   readonly session: Uint8Array
-  /** The first handshake message, which a small room forwards to its members. It may be empty. */
+  /** A link's frame, which a small room forwards to its members. It may be empty. */
   readonly hello: Uint8Array
   /** What a room needs in order to begin or resume a membership. Other sockets omit it. */
   readonly membership?: {
-    /** The room replays this log from after `position`. The id 0 asks for no replay. */
-    readonly logId: number
-    readonly position: number
     /**
-     * The highest `connectedAtMs` that the client has seen. Those times rank the members, so even a
-     * room that has restarted must give out only higher ones.
+     * The latest time that the client has read in a frame, or 0 on its first join. The room tells
+     * it what has happened since. Even after a restart, it gives out only later times.
      */
-    readonly term: number
+    readonly positionMs: number
+    /** If false, the room replays no `logged` frames. */
+    readonly wantsReplay: boolean
+    /** The client's latest broadcast that was logged. A room that has restarted does not know. */
+    readonly mark: { readonly number: number; readonly seenAtMs: number }
     /** Shown to the other members, which verify the client's frames with them. */
     readonly credentials: Uint8Array
   }
@@ -70,9 +71,9 @@ export function writeJoin(
 ): void {
   const membershipBytes = new Writer()
   if (membership !== undefined) {
-    writeU48(membership.logId, membershipBytes)
-    membershipBytes.u32(membership.position)
-    writeU48(membership.term, membershipBytes)
+    writeU48(membership.positionMs, membershipBytes)
+    membershipBytes.u8(Number(membership.wantsReplay)).u32(membership.mark.number)
+    writeU48(membership.mark.seenAtMs, membershipBytes)
     membershipBytes.bytes(membership.credentials)
   }
 
@@ -81,7 +82,7 @@ export function writeJoin(
     throw new RangeError('the hello or the credentials of a join are too long')
   }
 
-  to.u8(version).bytes(peer).bytes(session)
+  to.u8(version).bytes(peer).u8(session.length).bytes(session)
   to.u16(hello.length).bytes(hello)
   to.u8(membershipBytes.length).bytes(membershipBytes.done())
   to.bytes(metadata)

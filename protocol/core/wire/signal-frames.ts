@@ -1,22 +1,22 @@
 // Encodes and decodes the frames with which two peers negotiate a WebRTC connection. They travel
-// as the payload of a `signal` frame. A page loads this file with the code for direct connections.
+// over the peers' link. A page loads this file with the code for direct connections.
 //
 // In each frame, `connection` names the RTCPeerConnection, and `round` counts its offers.
 
 import * as t from '../base/basic-codecs.ts'
-import { DECLINE, FRAME } from './frame-registry.ts'
+import { DECLINE } from './frame-registry.ts'
 
 const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
 /** The fields of each kind of frame, in the order in which they are written. */
-export const SIGNAL_LAYOUTS = {
+const SIGNAL_LAYOUTS = {
   offer: sessionDescription,
   answer: sessionDescription,
   candidates: { connection: t.u32, candidates: t.list(t.sized(t.text)) },
   decline: { connection: t.u32, reason: t.code(DECLINE) },
 }
 
-const FRAMES = t.union(SIGNAL_LAYOUTS, { numbers: FRAME })
+const FRAMES = t.union(SIGNAL_LAYOUTS, { first: 0x40 })
 
 export type SignalFrame = t.Infer<typeof FRAMES>
 
