@@ -33,13 +33,10 @@ interface SendingClient extends SenderServices {
 export class ClientSender implements ChannelOwner {
   readonly room = NO_ROOM
   readonly extraOptions = ROUTER_OPTIONS
-  /** Receipts may arrive much later, so only a client whose identity is stored asks for them. */
-  readonly wantsReceipts: boolean
   readonly #client: SendingClient
 
   constructor(client: SendingClient) {
     this.#client = client
-    this.wantsReceipts = client.parts.isPersistent
   }
 
   /**

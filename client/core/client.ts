@@ -292,12 +292,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
 
     this.#scheduleStatusEvent()
-
-    // A link has a relay while we share a room or a relay peer with its endpoint, and may then
-    // recover. With neither a path nor a relay, the endpoint is gone.
-    if (!link.isReachable && !link.hasRelay) {
-      this.endpointLeft(link)
-    }
   }
 
   /** Called when a direct connection has come up or gone down. */
@@ -305,11 +299,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     for (const view of this.rooms.views.values()) {
       view.tracker.linkChanged(connectionId)
     }
-  }
-
-  /** Called when nothing can reach the endpoint for now. Its link remains, in case it returns. */
-  endpointLeft({ id }: PeerLink): void {
-    this.features?.extensions.messageRouter?.peerLeft(id)
   }
 
   /** Called when a link has closed for good, which fails the streams and requests that used it. */

@@ -127,15 +127,14 @@ function routeToClientChannels(
 ): void {
   const { id, access } = message.endpoint
   const from = { id, userId: access?.userId }
-  const deliver = (handling: Handling) => client.channels.receive({ ...message, handling, from })
+  const deliver = () => client.channels.receive({ ...message, from })
 
-  // If a feature supplies a router, that sees each message and request first. It may then deliver
-  // them with a `Handling` of its own.
+  // If a feature supplies a router, that sees each message and request first.
   const router = client.features?.extensions.messageRouter
   if (router !== undefined && isMessageOrRequest(message)) {
     router.receive({ ...message, from, data }, deliver)
   } else {
-    deliver(message.handling)
+    deliver()
   }
 }
 

@@ -1,9 +1,8 @@
 // The contract between the core and the feature `mail`, for the messages of `waypost.channel()`.
 //
 // The core can send a message only over a *link*, the connection to one running client (*endpoint*)
-// of a peer. Mail adds mailboxes for peers that are offline, and its router chooses between the
-// two. Each incoming message comes with a `Handling`, which acknowledges or rejects it to its
-// sender.
+// of a peer. Mail's router sends it through the peer's mailboxes instead, and hands back what
+// cannot be mailed.
 
 import type { Contact, MailOptions, MailReceipt, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
@@ -34,16 +33,8 @@ export interface MessageRouter {
   withoutSelf(list: readonly To[]): readonly To[]
   /** Sends a reliable message. The application's `send()` settles with the result. */
   send(message: RoutedMessage): Promise<Via>
-  /**
-   * Inspects a message that arrived over a link. The router either calls `deliver` to pass it to
-   * the application, or acknowledges or rejects it itself, through the message's `handling`.
-   */
-  receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
-  /**
-   * Called when a peer has left or become unreachable, so that its link cannot deliver messages for
-   * now.
-   */
-  peerLeft(peer: PeerId): void
+  /** Shares a message from a link with the device's other tabs, and then calls `deliver`. */
+  receive(message: LinkedMessage, deliver: () => void): void
   /** Called when the application adds a listener to one of the client's channels. */
   listenerAdded(event: string): void
   /**
@@ -98,9 +89,7 @@ export interface RoutedMessage {
 /** An incoming message that has arrived over a link. */
 export interface LinkedMessage {
   readonly from: Contact
-  readonly endpoint: Endpoint
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly via: Via
-  readonly handling: Handling
 }

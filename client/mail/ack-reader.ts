@@ -33,7 +33,7 @@ export class AckReader {
       const bytes = await openAcknowledgement(suite, t.encode(ackKeyCodec, ackKey), envelope)
       const acknowledgement = bytes && t.tryDecode(ACKNOWLEDGEMENT, bytes)
       if (acknowledgement !== undefined) {
-        this.#outbox.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey, via: 'mailbox' })
+        this.#outbox.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey })
         return true
       }
     }

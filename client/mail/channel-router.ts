@@ -7,11 +7,9 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import {
   checkDuration,
-  type Endpoint,
   type FeatureHost,
   nowMs,
   type To,
@@ -22,7 +20,6 @@ import {
   describeRecipient,
   distinctRecipients,
   getEdges,
-  type Handling,
   type LinkedMessage,
   type MessageRouter,
   parseRecipient,
@@ -172,22 +169,14 @@ export class ChannelRouter implements MessageRouter {
     }
   }
 
-  /** Passes on a message that has come over a link, with the callbacks that acknowledge it. */
-  receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {
+  receive(message: LinkedMessage, deliver: () => void): void {
     const receiving = this.#receiving.run(async () => {
       const mail = await this.tryToStartMail()
-
-      // Mail wraps the callbacks, so that it can also send a receipt.
-      const mailHandling = await mail?.prepareDirectMessage(message)
-      deliver(mailHandling ?? message.handling)
+      await mail?.shareWithOtherTabs(message)
+      deliver()
     })
 
     receiving.catch(this.#host.report.failure('receiving'))
-  }
-
-  /** Passes on a frame from another endpoint's mail. It is dropped if ours has not started yet. */
-  receiveFrame(from: Endpoint, bytes: Uint8Array): void {
-    this.#mail?.links.receive(from, bytes)
   }
 
   listenerAdded(event: string): void {
@@ -198,10 +187,6 @@ export class ChannelRouter implements MessageRouter {
       // channels that still have no listener.
       this.#mail?.deliveries.reportUnclaimed()
     }
-  }
-
-  peerLeft(peer: PeerId): void {
-    this.#mail?.links.release(peer)
   }
 
   /**

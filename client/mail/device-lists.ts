@@ -1,5 +1,5 @@
 // Fetches and caches the list of a peer's devices. The outbox uses it to send to each device, and
-// device-links.ts to recognise removed ones.
+// leader.ts to learn whether one has been removed.
 //
 // The list needs no signature. Mail is encrypted to a device's *prekeys* (its published public
 // keys), which the peer signs, so a device that the edge has invented could not read anything.
@@ -7,37 +7,23 @@
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import {
-  MAIL_DEVICE_CACHE_MS,
-  MAIL_DEVICES_WAIT_MS,
-  MAIL_PEERS_MAX,
-} from '../../protocol/mail/limits.ts'
+import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
-import { leaseClockMs } from '../core/internals.ts'
+import type { Pins } from '../users/index.ts'
 import type { ReachableEdges } from './mailboxes.ts'
+import type { PeerTab } from './tab-messages.ts'
 
-interface ListOptions {
-  /** True if the list must show even a removal that has only just happened. */
-  readonly needsFreshList: boolean
-}
+/** How long `mayBeRemoved` waits for a new list, before it settles for an earlier one. */
+const NEW_LIST_WAIT_MS = 2_000
 
 interface AwaitedList extends DeviceList {
   /** True if an edge was unreachable. That edge may know of devices and of removals. */
   readonly isPartial?: boolean
 }
 
-interface Lookup {
-  /** By the lease clock, which also counts the time that the device sleeps. */
-  readonly beganAtMs: number
-  /** Resolves when the edge has answered, or has had enough time to. */
-  readonly answerOrTimeout: Promise<unknown>
-  state: 'pending' | 'answered' | 'failed'
-}
-
 export class DeviceLists {
   readonly #edges: () => ReachableEdges
-  /** Each peer's latest request, and the latest list that we have received. */
-  readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
+  /** The latest list that we have received for each peer. */
   readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
   /** The latest list without devices that we got while one of the edges was unreachable. */
   readonly #partialLists = new BoundedMap<PeerId, AwaitedList>(MAIL_PEERS_MAX)
@@ -48,31 +34,39 @@ export class DeviceLists {
   }
 
   /** Resolves to undefined if the edge does not answer. */
-  fetch(peer: PeerId): Promise<DeviceList | undefined> {
-    const answer = this.#request(peer)
-    this.#recordLookup(peer, answer)
+  async fetch(peer: PeerId): Promise<DeviceList | undefined> {
+    const list = await this.#request(peer)
+    if (list !== undefined) {
+      this.#lists.set(peer, list)
+      this.#endWait(peer, list)
+    }
 
-    return answer
+    return list
   }
 
   /**
-   * Resolves to a list that is at most a minute old. If the edge does not answer in time, it
-   * resolves to the last known list, or to undefined if there is none.
+   * Resolves to true if the tab could be on a device that its user has removed. Only an edge knows
+   * that, so this waits for as long as none answers.
    */
-  async getRecent(peer: PeerId, options: ListOptions): Promise<DeviceList | undefined> {
-    const lookup =
-      this.#findReusableLookup(peer, options) ?? this.#recordLookup(peer, this.#request(peer))
+  async mayBeRemoved({ peer, userId }: PeerTab, pins: Pins['table']): Promise<boolean> {
+    const { hasRemovals = false, isPartial = false } = await this.#waitForList(peer)
 
-    await lookup.answerOrTimeout
-    return this.#lists.get(peer)
+    // A partial list can miss a removal, so we also check the login, which a removed device has
+    // lost. If we do not know whose key it is, we cannot tell such a device from a guest.
+    const keyOwner = pins.findByKey(peer)?.userId ?? pins.findOwnerOfReplacedKey(peer)
+    const hasOtherUsersKey = keyOwner !== undefined && keyOwner !== userId
+
+    return hasRemovals || (isPartial && hasOtherUsersKey)
   }
 
   /**
-   * Resolves to the last known list, or else to the first one that arrives. It makes no request,
-   * because the outbox keeps asking for as long as it has mail for the peer. A partial list counts
-   * too. Otherwise one edge's outage would keep us from reaching peers that have no mailbox.
+   * Resolves to a new list, or else to the last known one, or else to the first that arrives. It
+   * asks only once, because the outbox keeps asking for as long as it has mail for the peer. A
+   * partial list counts too, or one edge's outage would keep us from reaching peers without mail.
    */
-  async waitForList(peer: PeerId): Promise<AwaitedList> {
+  async #waitForList(peer: PeerId): Promise<AwaitedList> {
+    await withDeadline(this.fetch(peer), NEW_LIST_WAIT_MS, () => {})
+
     const known = this.#lists.get(peer) ?? this.#partialLists.get(peer)
     if (known !== undefined) {
       return known
@@ -82,35 +76,6 @@ export class DeviceLists {
     this.#awaitedLists.set(peer, awaited)
 
     return awaited.promise
-  }
-
-  #findReusableLookup(peer: PeerId, { needsFreshList }: ListOptions): Lookup | undefined {
-    const lookup = this.#lookups.get(peer)
-    if (lookup === undefined || leaseClockMs() > lookup.beganAtMs + MAIL_DEVICE_CACHE_MS) {
-      return undefined
-    }
-
-    // Any of several devices may just have removed another. We ask again only if the edge has
-    // answered the last request, so that an outage does not delay every message.
-    const hasSeveralDevices = (this.#lists.get(peer)?.devices.length ?? 0) > 1
-    const isEdgeResponsive = lookup.state === 'answered'
-    return needsFreshList && hasSeveralDevices && isEdgeResponsive ? undefined : lookup
-  }
-
-  #recordLookup(peer: PeerId, answer: Promise<DeviceList | undefined>): Lookup {
-    const answerOrTimeout = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
-    const lookup: Lookup = { beganAtMs: leaseClockMs(), answerOrTimeout, state: 'pending' }
-    this.#lookups.set(peer, lookup)
-
-    void answer.then((list) => {
-      lookup.state = list === undefined ? 'failed' : 'answered'
-      if (list !== undefined) {
-        this.#lists.set(peer, list)
-        this.#endWait(peer, list)
-      }
-    })
-
-    return lookup
   }
 
   #endWait(peer: PeerId, list: AwaitedList): void {

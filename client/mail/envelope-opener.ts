@@ -130,7 +130,7 @@ export class EnvelopeOpener {
       return { kind: 'noPart' }
     }
 
-    return { kind: 'part', incoming: { from, device, accessKey, via: 'mailbox', storedAtMs, part } }
+    return { kind: 'part', incoming: { from, device, accessKey, storedAtMs, part } }
   }
 
   /**

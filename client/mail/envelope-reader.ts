@@ -2,15 +2,13 @@
 // inbox. It queues what arrives, and passes it to the inbox in batches.
 //
 // A message consists of one or more *parts*. A mailbox delivers each part as an encrypted
-// *envelope*, which envelope-opener.ts decrypts. Parts that come over a link need no decryption.
+// *envelope*, which envelope-opener.ts decrypts.
 //
 // Decrypting advances the *session* (the ratchet state that we share with the sending device), so
 // an envelope cannot be decrypted twice. We therefore commit each batch of parts together with the
 // new session states, and only then let the mailbox delete the envelopes.
 
-import { MIB } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { deviceAddress } from '../../protocol/mail/device-address.ts'
 import type { Arrival } from '../../protocol/mail/inbox/types.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import { EnvelopeOpener, type IncomingPart } from './envelope-opener.ts'
@@ -19,11 +17,8 @@ import type { LeaderContext } from './leader-context.ts'
 import type { MailOutbox } from './outbox.ts'
 import type { Changes } from './storage.ts'
 
-/** Maximum number of envelopes, and of parts from links, in one commit. */
+/** Maximum number of envelopes in one commit. */
 const BATCH_MAX = 64
-/** Further parts from links are dropped, and their senders fall back on the mailbox. */
-const LINKED_PARTS_MAX = 1_000
-const LINKED_BYTES_MAX = 16 * MIB
 
 export interface ReaderPort {
   readonly inbox: Inbox
@@ -40,7 +35,6 @@ export class EnvelopeReader {
   readonly #port: ReaderPort
   readonly #opener: EnvelopeOpener
   readonly #envelopes: ReceivedEnvelope[] = []
-  readonly #partsFromLinks: IncomingPart[] = []
   #isReading = false
   #isClosed = false
 
@@ -55,23 +49,12 @@ export class EnvelopeReader {
     this.resume()
   }
 
-  readFromLink(incoming: IncomingPart): void {
-    const bytes = this.#partsFromLinks.reduce((sum, { part }) => sum + part.bytes.length, 0)
-    if (this.#partsFromLinks.length >= LINKED_PARTS_MAX || bytes >= LINKED_BYTES_MAX) {
-      this.#context.host.report.dropped('too-much-held')
-      return
-    }
-
-    this.#partsFromLinks.push(incoming)
-    this.resume()
-  }
-
   /**
    * Reads batches until nothing is left. Reading pauses while the inbox is full. The queue still
    * stays bounded, because a mailbox sends only a limited number of unacknowledged envelopes.
    */
   resume(): void {
-    const hasWork = this.#envelopes.length + this.#partsFromLinks.length > 0
+    const hasWork = this.#envelopes.length > 0
     if (!hasWork || this.#isReading || this.#isClosed || !this.#port.inbox.hasRoom) {
       return
     }
@@ -102,15 +85,7 @@ export class EnvelopeReader {
   async #readBatch(): Promise<void> {
     const { state } = this.#context
     const changes: Changes = new Map()
-    const parts = this.#partsFromLinks.splice(0, BATCH_MAX)
-
-    // A peer sends along the key that lets us write to its mailbox without a proof of work.
-    for (const { from, device, accessKey } of parts) {
-      if (accessKey !== undefined) {
-        state.saveAccessKey(deviceAddress(from, device), accessKey, changes)
-      }
-    }
-
+    const parts: IncomingPart[] = []
     const envelopes = this.#envelopes.splice(0, BATCH_MAX)
     const unreadableIds: Uint8Array[] = []
 

@@ -1,7 +1,7 @@
-// Finds the peer that a message to a user should go to. We ask the directory of users first, and
-// fall back on the rooms that we share with the user. A *pin* is a user's remembered key.
+// Finds the peer that a message to a user should go to. We ask the directory of users. If that
+// refuses, we look in the rooms that we share with the user.
 //
-// If neither gives an answer in time, the message is stored under the user's id alone. The one tab
+// If the directory does not answer in time, the message is stored under the user's id alone. The one tab
 // of this device that sends stored mail then repeats the lookup.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -47,21 +47,8 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
     const user = await context.userLookups.find(userId)
     return { to: user.id, userId, formerIds: user.previousIds }
   } catch (error) {
-    return isTemporaryLookupError(error)
-      ? findDuringOutage(context, userId)
-      : findWithoutDirectory(context, userId, error)
+    return isTemporaryLookupError(error) ? undefined : findWithoutDirectory(context, userId, error)
   }
-}
-
-/**
- * The user's peer in a room may be a tab with a temporary identity. Mail to it would never reach
- * the user's devices, so in that case we wait until the directory answers again.
- */
-async function findDuringOutage(context: TabContext, userId: string) {
-  const recipient = findInRooms(context, userId)
-  const isUsable = recipient !== undefined && (await isPersistentDevice(context, recipient.to))
-
-  return isUsable ? recipient : undefined
 }
 
 /**
@@ -89,13 +76,4 @@ function findInRooms({ channels, userLookups }: TabContext, userId: string): Rec
   const isTrusted = pin === undefined || (pin.id === member.id && !hasPendingKey(pin))
 
   return isTrusted ? { to: member.id, userId, formerIds: [] } : undefined
-}
-
-/** Resolves to false also if the peer does not answer in time. */
-async function isPersistentDevice({ channels, links }: TabContext, peer: PeerId): Promise<boolean> {
-  // The peer answers our greeting with the id of its device, if it has one.
-  await links.greet(peer)
-
-  const endpoint = channels.findEndpoint(peer)
-  return endpoint !== undefined && links.hasDevice(endpoint)
 }

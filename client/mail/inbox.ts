@@ -24,7 +24,7 @@ import { SenderCheck } from './sender-check.ts'
 import { IN_MESSAGES, IN_PARTS, IN_SEQUENCES } from './storage.ts'
 import type { ToLeader } from './tab-messages.ts'
 
-type AckEffect = Extract<InboxEffect, { kind: 'sendAckByLink' | 'sendAckByMail' }>
+type AckEffect = Extract<InboxEffect, { kind: 'sendAck' }>
 
 /** How many messages that one tab has finished are kept for a late listener in another. */
 const RECENTLY_FINISHED_MAX = 1_000
@@ -36,12 +36,6 @@ export class Inbox {
   readonly #senderCheck: SenderCheck
   /** The messages that the tabs have been given, each with its sender's user id, if any. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
-  /**
-   * The newest acknowledgement of each sequence that is about to be sent over a link, by the
-   * sequence's `ackKey`. They are cumulative, so if one commit releases several, we send only the
-   * last.
-   */
-  readonly #linkAcks = new Map<string, AckEffect>()
   readonly #recentlyFinished: Pick<InboxMessage, 'from' | 'id'>[] = []
   /** The number of finished messages whose deletion has not been committed yet. */
   #uncommittedDeletions = 0
@@ -70,10 +64,6 @@ export class Inbox {
 
   get hasRoom(): boolean {
     return this.#machine.hasRoom
-  }
-
-  owesAckTo(peer: PeerId): boolean {
-    return this.#machine.owesAckTo(peer)
   }
 
   /** Sends the pending acknowledgements, without waiting to combine them with later ones. */
@@ -154,11 +144,8 @@ export class Inbox {
       case 'evict':
         return state.journal.afterCommit(() => this.#evict(effect.message))
 
-      case 'sendAckByLink':
-        return state.journal.afterCommit(() => this.#queueLinkAck(effect))
-
-      case 'sendAckByMail':
-        return state.journal.afterCommit(() => startInBackground(this.#sendAckByMail(effect)))
+      case 'sendAck':
+        return state.journal.afterCommit(() => startInBackground(this.#sendAck(effect)))
 
       case 'dropped':
         return host.report.dropped(effect.reason)
@@ -191,45 +178,23 @@ export class Inbox {
   }
 
   #offer(message: InboxMessage, userId: string | undefined): void {
-    const { from, id, data, via } = message
+    const { from, id, data } = message
     this.#offered.set(message, userId)
     this.#context.announce({
       kind: 'deliver',
-      mail: { from, userId, id, data, via, isStored: true },
+      mail: { from, userId, id, data, via: 'mailbox', isStored: true },
     })
   }
 
-  /** Waits for a microtask, so that the other acknowledgements of this commit are queued first. */
-  #queueLinkAck(effect: AckEffect): void {
-    const isFirst = this.#linkAcks.size === 0
-    this.#linkAcks.set(effect.sequence.ackKey, effect)
+  async #sendAck({ sequence, acknowledgement }: AckEffect): Promise<void> {
+    const { from, id: sequenceId, revision } = sequence
 
-    if (isFirst) {
-      this.#context.startInBackground(Promise.resolve().then(() => this.#sendLinkAcks()))
-    }
-  }
-
-  async #sendLinkAcks(): Promise<void> {
-    const acks = [...this.#linkAcks.values()]
-    this.#linkAcks.clear()
-
-    const sending = acks.map(({ sequence: { from, device, ackKey }, acknowledgement }) => {
-      const frame = { kind: 'acknowledgement', ackKey, acknowledgement } as const
-      return this.#context.links.send({ to: from, device }, [frame])
-    })
-    await Promise.all(sending)
-  }
-
-  async #sendAckByMail({ sequence, acknowledgement }: AckEffect): Promise<void> {
-    const { from, id, revision } = sequence
+    // The machine waits for `ackAttemptEnded`, so it must get one even if the put throws.
+    let isDone = false
     try {
-      // The machine repeats an acknowledgement whose attempt ends without `ackConfirmed`.
-      const outcome = await this.#context.writer.putAcknowledgement(sequence, acknowledgement)
-      if (outcome === 'done') {
-        this.dispatch({ kind: 'ackConfirmed', from, sequenceId: id, revision })
-      }
+      isDone = (await this.#context.writer.putAcknowledgement(sequence, acknowledgement)) === 'done'
     } finally {
-      this.dispatch({ kind: 'ackAttemptEnded', from, sequenceId: id })
+      this.dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, isDone })
     }
   }
 }

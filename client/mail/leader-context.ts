@@ -3,7 +3,6 @@
 
 import type { FeatureHost } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
-import type { DeviceLinks } from './device-links.ts'
 import type { DeviceLists } from './device-lists.ts'
 import type { EnvelopeWriter } from './envelope-writer.ts'
 import type { ReachableEdges } from './mailboxes.ts'
@@ -21,9 +20,8 @@ export interface LeaderContext {
   readonly state: MailState
   /** Knows which devices each peer has. */
   readonly deviceLists: DeviceLists
-  /** These two send mail through a peer's mailbox, and over a live connection. */
+  /** Puts mail into the mailboxes of peers. */
   readonly writer: EnvelopeWriter
-  readonly links: DeviceLinks
   edges(): ReachableEdges
   /** Notifies all tabs, including this one. */
   announce(message: FromLeader): void

@@ -1,12 +1,9 @@
 // The *leader* is the one tab of a device that handles mail for all of them. mail.ts creates this
 // class when its tab is elected. It loads all its state from storage, and wires the parts together.
 //
-// A message travels through the recipient's mailbox at the edge, or over a *link*, which is a
-// connection to one of the recipient's devices.
-//
 // Outgoing messages wait in `Unaddressed` until we know the recipient's peer id, and then in
-// `MailOutbox`. From there, `EnvelopeWriter` takes them to a mailbox, or `DeviceLinks` to a link.
-// Incoming ones go from `Mailboxes`, or from a link, through `EnvelopeReader` to `Inbox`.
+// `MailOutbox`. From there, `EnvelopeWriter` takes them to a mailbox.
+// Incoming ones go from `Mailboxes` through `EnvelopeReader` to `Inbox`.
 //
 // All tabs, including this one, talk to the leader through `receive`, and hear from it through
 // `announce` (tab-messages.ts).
@@ -18,13 +15,11 @@ import type { StoredInbox } from '../../protocol/mail/inbox/types.ts'
 import type { StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
 import type { FeatureHost, Storage } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
-import { DeviceLinks } from './device-links.ts'
 import { DeviceLists } from './device-lists.ts'
 import { EnvelopeReader } from './envelope-reader.ts'
 import { EnvelopeWriter } from './envelope-writer.ts'
 import { Inbox } from './inbox.ts'
 import type { LeaderContext } from './leader-context.ts'
-import { LinkEvents } from './link-events.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import { Mailboxes } from './mailboxes.ts'
 import { MailOutbox } from './outbox.ts'
@@ -41,7 +36,7 @@ import {
   type StoredUnaddressed,
   UNADDRESSED,
 } from './storage.ts'
-import type { FromLeader, OutgoingMail, ToLeader, UnaddressedMail } from './tab-messages.ts'
+import type { FromLeader, OutgoingMail, PeerTab, ToLeader, UnaddressedMail } from './tab-messages.ts'
 import { Unaddressed } from './unaddressed.ts'
 import type { UserLookups } from './user-lookups.ts'
 
@@ -99,7 +94,6 @@ export class Leader {
   readonly #outbox: MailOutbox
   readonly #unaddressed: Unaddressed
   readonly #reader: EnvelopeReader
-  readonly #linkEvents: LinkEvents
   /** The requests in flight, for which `flushAcks` waits. */
   readonly #requestsInFlight = new Set<Promise<unknown>>()
 
@@ -133,7 +127,6 @@ export class Leader {
       onFatalError,
       deleteEnvelopes: (ids, unreadable) => this.mailboxes.acknowledge(ids, unreadable),
     })
-    this.#linkEvents = new LinkEvents(context, { outbox, inbox, reader: this.#reader })
   }
 
   #createMailboxes({ host, users, announce }: LeaderOptions, stored: StoredState): Mailboxes {
@@ -162,7 +155,6 @@ export class Leader {
       edges,
       announce,
       writer: new EnvelopeWriter(host, state, this.#mailboxAccess),
-      links: new DeviceLinks({ host, userLookups, deviceLists, announce }),
       startInBackground: (work) => this.#trackRequest(work),
       startAfterCommit: (work) => state.journal.afterCommit(() => this.#trackRequest(work())),
     }
@@ -197,7 +189,7 @@ export class Leader {
   }
 
   receive(message: ToLeader): void {
-    const { announce } = this.#context
+    const { host, announce } = this.#context
 
     switch (message.kind) {
       case 'send':
@@ -223,17 +215,10 @@ export class Leader {
       case 'deleteReceipt':
         return this.#receipts.delete(message.receiptNumber)
 
-      case 'peerConnected':
-        return this.#linkEvents.onPeerConnected(message.peer)
-
-      case 'linkOpened':
-        return this.#linkEvents.onOpened(message.link)
-
-      case 'linkClosed':
-        return this.#linkEvents.onClosed(message.link)
-
-      case 'frameReceived':
-        return this.#linkEvents.onFrame(message)
+      case 'checkNoMailClaim':
+        // This can last as long as an outage, so a closing client must not wait for it.
+        this.#checkNoMailClaim(message.tab).catch(host.report.failure('checking a peer'))
+        return
 
       case 'flushAcks':
         void this.flushAcks().then(() => announce({ kind: 'acksFlushed' }))
@@ -273,6 +258,15 @@ export class Leader {
       .catch(this.#context.host.report.failure('sending'))
       .finally(() => this.#requestsInFlight.delete(tracked))
     this.#requestsInFlight.add(tracked)
+  }
+
+  async #checkNoMailClaim(tab: PeerTab): Promise<void> {
+    const { deviceLists, userLookups, announce } = this.#context
+
+    const mayBeRemoved = await deviceLists.mayBeRemoved(tab, userLookups.pins.table)
+    if (!mayBeRemoved) {
+      announce({ kind: 'noMailClaimConfirmed', tab })
+    }
   }
 
   #send(mail: OutgoingMail | UnaddressedMail): void {

@@ -196,7 +196,6 @@ function toDeviceList(devices: readonly PeerId[], body: Answer['body']): DeviceL
     version: readOpaqueToken(body.version),
     mailboxTags: Array.isArray(body.mailboxTags) ? body.mailboxTags.map(readOpaqueToken) : [],
     unreadable: readStrings(body.unreadable).slice(-MAIL_UNREADABLE_IDS_MAX),
-    isMailOnly: Boolean(body.isMailOnly),
     hasRemovals: Boolean(body.hasRemovals),
   }
 }

@@ -1,5 +1,7 @@
 // Opens the feature `mail`. `connect()` waits for this module, but not for the much larger mail.ts.
 
+import * as t from '../../protocol/core/base/codec.ts'
+import { PROBE } from '../../protocol/mail/probe.ts'
 import { type FeatureHost, getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
 import { extendCore, getEdges, type RouterPort } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
@@ -20,13 +22,7 @@ export function open(waypost: Waypost): void {
 
   const router = new ChannelRouter(host, (channels, onSent) => startMail(host, channels, onSent))
 
-  // We listen before the rest of mail has loaded. Otherwise the client would tell a peer that
-  // greets us meanwhile that we have no mail.
-  host.peers.requireRight('mail')
-  host.peers.onMessage((from, bytes) => router.receiveFrame(from, bytes))
-
-  // A peer greets us only once, so it needs the true answer in case we unblock it.
-  host.peers.revealToBlockedPeers()
+  answerProbes(host)
 
   extendCore(host, {
     messageRouter: router,
@@ -50,6 +46,28 @@ export function open(waypost: Waypost): void {
   })
 
   void router.tryToStartMail()
+}
+
+/**
+ * Tells the peers who ask that this tab runs mail (peer-probes.ts). This must begin before the rest
+ * of mail has loaded, or the client would meanwhile answer that it does not.
+ */
+function answerProbes({ peers, report }: FeatureHost): void {
+  peers.requireRight('mail')
+
+  // A peer asks only once, so it needs the true answer in case we unblock it.
+  peers.revealToBlockedPeers()
+
+  peers.onMessage((from, bytes) => {
+    const probe = t.tryDecode(PROBE, bytes)
+    if (probe === undefined) {
+      report.dropped('malformed')
+    } else if (probe === 'question') {
+      // A peer that gets no answer uses our mailbox anyway, so a failure loses nothing.
+      const options = { priority: 'critical', mayHandshake: true } as const
+      peers.send(from, t.encode(PROBE, 'answer'), options).catch(() => {})
+    }
+  })
 }
 
 /**

@@ -4,13 +4,12 @@
 // those are on disk.
 //
 // The machine never holds a message's content. `add` stores that separately, and it is read back
-// and split into *parts* for each attempt to send it, over a link or through a mailbox. A
+// and split into *parts* for each attempt to send it. A
 // *put* writes messages into a device's mailbox at the edge, where they are encrypted *envelopes*.
 //
 // The messages to one identity at one priority form a *sequence*, in which they are numbered.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { MessageHeader, Part } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PART_BYTES_MAX } from '../../protocol/mail/limits.ts'
@@ -43,8 +42,6 @@ export class MailOutbox {
   /** Tells the application what became of each message. */
   readonly #receipts: Receipts
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
-  /** Keeps a link's batches in order while their plaintext is read. */
-  readonly #linkBatches = new SerialQueue()
   /** The messages whose first commit is still pending. */
   readonly #unsaved = new Set<string>()
   #stopWatchingPins: (() => void) | undefined
@@ -92,10 +89,6 @@ export class MailOutbox {
     return this.#machine.find(id) !== undefined
   }
 
-  hasMailFor(peer: PeerId): boolean {
-    return this.#machine.hasMailFor(peer)
-  }
-
   listIds(messageState: MessageState): string[] {
     return this.#machine.messages.filter(({ state }) => state === messageState).map(({ id }) => id)
   }
@@ -114,11 +107,10 @@ export class MailOutbox {
     // leader may have stored this one already.
     const known = this.#machine.find(id)
     if (known !== undefined) {
-      // If it has left, the tab's `send()` can resolve. We do not store which route it took, so we
-      // always report `mailbox`.
+      // If it has left, the tab's `send()` can resolve.
       const hasLeft = known.state !== 'queued'
       if (hasLeft) {
-        announce({ kind: 'sent', id, via: 'mailbox' })
+        announce({ kind: 'sent', id })
       }
 
       return
@@ -180,15 +172,13 @@ export class MailOutbox {
       case 'deleteSequence':
         return OUT_SEQUENCES.delete(journal, effect.id)
       case 'resolveSend':
-        return journal.afterCommit(() => announce({ kind: 'sent', id: effect.id, via: effect.via }))
+        return journal.afterCommit(() => announce({ kind: 'sent', id: effect.id }))
       case 'receipt':
         return this.#receipts.add(effect)
       case 'fetchDevices':
         return startAfterCommit(() => this.#fetchDevices(effect))
       case 'put':
         return startAfterCommit(() => this.#put(effect.batch))
-      case 'sendByLink':
-        return startAfterCommit(() => this.#sendByLink(effect.batch))
       case 'fetchAcks':
         return startAfterCommit(() => this.acks.fetchAll())
     }
@@ -228,23 +218,6 @@ export class MailOutbox {
         device: batch.device,
         outcome,
       })
-    }
-  }
-
-  async #sendByLink(batch: Batch): Promise<void> {
-    const { state, links } = this.#context
-    const { to, device } = batch
-
-    const parts = await this.#linkBatches.run(() => this.#readParts(batch))
-
-    // Our mailbox's access key lets the recipient answer without a proof of work. Only envelopes
-    // need a device proof.
-    const fields = { accessKey: state.ownAccessKey, deviceProof: undefined }
-    const frames = parts.map((part) => ({ kind: 'content', ...fields, part }) as const)
-
-    const isSent = await links.send(batch, frames)
-    if (!isSent) {
-      this.dispatch({ kind: 'linkFailed', to, device })
     }
   }
 

@@ -2,9 +2,7 @@
 // effects of the machine in protocol/mail/routing.ts, which chooses between the outbox and a link,
 // and decides how each call ends.
 //
-// A *link* reaches one tab (an *endpoint*) of a peer that is online. The outbox instead stores a
-// message and retries it, also through the peer's mailbox. It runs in the *leader*, one tab of this
-// device, whose reports mail.ts passes to `dispatch`.
+// The outbox runs in the leader, whose reports mail.ts passes to `dispatch`.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -21,7 +19,6 @@ import {
 import { type Endpoint, MachineRunner, type Via } from '../core/index.ts'
 import { getAccount, type RoutedMessage, sendAbortedError } from '../core/internals.ts'
 import { findUser } from './find-user.ts'
-import { LinkSends } from './link-sends.ts'
 import { createOwnCopy, showInOtherTabs } from './own-copy.ts'
 import type { ReceiptEvents } from './receipt-events.ts'
 import { type RecipientName, SendOrder } from './send-order.ts'
@@ -44,7 +41,6 @@ interface Call {
 }
 
 export class SendCalls {
-  readonly #linkSends: LinkSends
   readonly #context: TabContext
   readonly #receiptEvents: ReceiptEvents
   readonly #lacksMailbox: (peer: PeerId) => boolean
@@ -63,13 +59,10 @@ export class SendCalls {
     this.#context = context
     this.#receiptEvents = receiptEvents
     this.#lacksMailbox = lacksMailbox
-    this.#linkSends = new LinkSends(context.channels, receiptEvents, (input) =>
-      this.dispatch(input),
-    )
 
     this.#machine = new RoutingMachine<Endpoint>({
       findEndpoint: (message) => findLoggedInEndpoint(context.channels, message),
-      isEphemeral: (endpoint) => context.links.isEphemeral(endpoint),
+      lacksMail: (endpoint) => context.probes.lacksMail(endpoint),
       lacksMailbox,
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -91,11 +84,6 @@ export class SendCalls {
 
   dispatch(input: RoutingInput<Endpoint>): void {
     this.#runner.dispatch(input)
-  }
-
-  /** Called when a peer says that it has handled a message that bypassed the outbox. */
-  onHandled(peer: PeerId, id: string): void {
-    this.#linkSends.onHandled(peer, id)
   }
 
   /** Takes a message out of the outbox, and ends its call if this tab has one. */
@@ -216,12 +204,13 @@ export class SendCalls {
   /** Learns what the machine needs to know about the recipient, and lets it choose a route. */
   async #route(call: Call, request: RoutedMessage): Promise<void> {
     const { message, options } = call
-    const targetTab = findNamedTab(this.#context.channels, request.to)
+    const { channels, probes } = this.#context
+    const targetTab = findNamedTab(channels, request.to)
 
-    // Unless a tab was named, the route depends on whether the peer uses mail. If it is connected,
-    // we ask it.
-    if (targetTab === undefined && message.to !== undefined) {
-      await this.#context.links.greet(message.to)
+    // Unless a tab was named, the route depends on whether a connected recipient runs mail.
+    const endpoint = findLoggedInEndpoint(channels, summarize(message))
+    if (targetTab === undefined && endpoint !== undefined) {
+      await probes.ask(endpoint)
     }
 
     if (call.ended.signal.aborted) {
@@ -262,10 +251,8 @@ export class SendCalls {
         return toLeader({ kind: 'send', mail: this.#getCall(effect.id).message })
       case 'cancelMail':
         return toLeader({ kind: 'cancel', id: effect.id })
-      case 'sendByLink': {
-        const { message, options } = this.#getCall(effect.id)
-        return this.#linkSends.send(effect.endpoint, message, options)
-      }
+      case 'sendByLink':
+        return this.#sendByLink(this.#getCall(effect.id), effect.endpoint)
       case 'timeOut':
         return this.#timeOut(this.#getCall(effect.id))
       case 'succeed':
@@ -277,6 +264,20 @@ export class SendCalls {
       case 'dismissReceipt':
         return this.#receiptEvents.settle(effect.receipt)
     }
+  }
+
+  /** The link keeps trying for the message's whole lifetime, even after `send()` has timed out. */
+  #sendByLink({ message, options }: Call, endpoint: Endpoint): void {
+    const { id, to, channel, data, ttlMs } = message
+    const userId = endpoint.access?.userId
+
+    this.#context.channels.sendByLink(endpoint, data, { ...options, timeoutMs: ttlMs }).then(
+      (via) => {
+        this.dispatch({ kind: 'sent', id, via })
+        this.#receiptEvents.enqueue({ id, to, userId, channel, state: 'delivered' })
+      },
+      (error: WaypostError) => this.dispatch({ kind: 'linkFailed', id, error }),
+    )
   }
 
   /** Rejects the caller's promise. The call itself goes on, because the message may yet arrive. */

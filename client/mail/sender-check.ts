@@ -37,7 +37,7 @@ export interface SenderActions {
   refuse(message: InboxMessage): void
 }
 
-type Context = Pick<LeaderContext, 'host' | 'users' | 'links'>
+type Context = Pick<LeaderContext, 'host' | 'users'>
 
 export class SenderCheck {
   readonly #context: Context
@@ -55,7 +55,7 @@ export class SenderCheck {
 
   check(message: InboxMessage): void {
     const { from } = message
-    const lookup = this.#findSenderByLink(message) ?? this.#lookUp(from)
+    const lookup = this.#lookUp(from)
 
     void this.#queuesBySender.run(from, async () => {
       const sender = await lookup
@@ -91,26 +91,6 @@ export class SenderCheck {
 
   close(): void {
     this.#closing.abort()
-  }
-
-  /**
-   * If the message came over a link, the room has already told us the sender's user, which saves a
-   * lookup. Returns undefined if the directory has to be asked after all.
-   */
-  #findSenderByLink({ from, via }: InboxMessage): Sender | undefined {
-    const { links } = this.#context
-    const link = via === 'mailbox' ? undefined : links.find(from)
-    if (link === undefined) {
-      return undefined
-    }
-
-    const { userId } = link
-    if (userId === undefined) {
-      return links.hasLogins ? undefined : { kind: 'guest' }
-    }
-
-    const contradictsPin = this.#pins.table.contradicts(userId, from)
-    return contradictsPin ? undefined : { kind: 'user', userId }
   }
 
   async #lookUp(from: PeerId): Promise<SenderLookup> {
@@ -203,8 +183,7 @@ function isAdmitted(sender: SenderLookup, { storedAtMs }: InboxMessage): boolean
   }
 
   // The key may have been replaced because it was stolen, and the thief can go on sending with it.
-  // Only a mailbox records when it stored a message, so we refuse one that came over a link.
-  return storedAtMs !== undefined && storedAtMs < sender.replacedAtMs
+  return storedAtMs < sender.replacedAtMs
 }
 
 function confirmedUserId(sender: SenderLookup): string | undefined {

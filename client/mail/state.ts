@@ -190,8 +190,7 @@ export class MailState {
       return true
     }
 
-    // An entry without a session holds only an access key from a link. Such entries cost a stranger
-    // nothing to create, so they are evicted first.
+    // Evicting an entry without a session loses the least, so those go first.
     const strangers = [...this.#devices.values()].filter(({ isContact }) => !isContact)
     const evicted =
       strangers.find(({ sessionRecord }) => sessionRecord.sessions.length === 0) ?? strangers[0]
@@ -219,19 +218,6 @@ export class MailState {
     this.#devices.delete(address)
     this.#devices.set(address, after)
     REMOTE_DEVICES.write(changes, address, after)
-  }
-
-  /**
-   * Stores an access key that arrived over a link. Unlike an envelope, it has cost its sender no
-   * proof of work, so we never evict another device to make room for it.
-   */
-  saveAccessKey(address: DeviceAddress, accessKey: Uint8Array, changes: Changes): void {
-    const known = this.#devices.get(address)?.accessKey
-    const hasRoom = this.knowsDevice(address) || this.#devices.size < MAIL_PEERS_MAX
-    const isUnchanged = known !== undefined && equalBytes(known, accessKey)
-    if (hasRoom && !isUnchanged) {
-      this.updateDevice(address, { accessKey: accessKey.slice() }, changes)
-    }
   }
 
   #deleteDevice(address: DeviceAddress, changes: Changes): void {

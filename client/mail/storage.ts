@@ -71,9 +71,8 @@ const text = t.sized(t.text)
 /** The other fields use `sizedOptional`, which fits only values of less than 256 bytes. */
 const optionalText = t.sized(t.optional(t.text))
 const accessKey = sizedOptional(t.bytes(ACCESS_KEY_BYTES))
-const via = t.oneOf('direct', 'relay', 'mailbox')
-/** When the mailbox stored the data, by the edge's clock. Absent if it came over a link. */
-const storedAtMs = sizedOptional(t.u48)
+/** When the mailbox stored the data, by the edge's clock. */
+const storedAtMs = t.u48
 
 const outMessageCodec = t.record({
   id: messageIdCodec,
@@ -186,13 +185,12 @@ export const IN_MESSAGES = table(
     number: t.u64,
     id: messageIdCodec,
     priority: priorityCodec,
-    via,
     storedAtMs,
     data: t.rest,
   }),
 )
 
-export const IN_PARTS = table('part/', t.record({ from: peerIdCodec, via, storedAtMs, part: PART }))
+export const IN_PARTS = table('part/', t.record({ from: peerIdCodec, storedAtMs, part: PART }))
 
 export const IN_SEQUENCES = table(
   'inStream/',

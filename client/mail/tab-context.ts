@@ -2,7 +2,7 @@
 
 import type { FeatureHost } from '../core/index.ts'
 import type { RouterPort } from '../core/internals.ts'
-import type { TabLinks } from './tab-links.ts'
+import type { PeerProbes } from './peer-probes.ts'
 import type { ToLeader } from './tab-messages.ts'
 import type { MailTabs } from './tabs.ts'
 import type { UserLookups } from './user-lookups.ts'
@@ -14,8 +14,8 @@ export interface TabContext {
   readonly userLookups: UserLookups
   /** Reaches the other tabs of this device. */
   readonly tabs: MailTabs
-  /** This tab's live connections to peers. */
-  readonly links: TabLinks
+  /** Knows which connected peers do not run mail. */
+  readonly probes: PeerProbes
   /** Sends a message to the one tab that stores mail, which may be this one. */
   toLeader(message: ToLeader): void
 }

@@ -1,12 +1,11 @@
 // The messages between the tabs of one device. One tab, the *leader*, runs the outbox and the inbox
 // for all of them. It also sends these messages to itself, so that mail works in the same way
-// whichever tab the application or a link is in. mail.ts routes them.
+// whichever tab the application is in. mail.ts routes them.
 //
-// A *link* is a live connection to one tab of a peer. A *receipt* tells the application what became
+// A *receipt* tells the application what became
 // of mail that it has sent, which we learn from the acknowledgements of the recipient's devices.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import type { Failure, NewMessage } from '../../protocol/mail/outbox/types.ts'
 import type { ChannelReceipt } from '../../protocol/mail/routing.ts'
 import type { Via } from '../core/index.ts'
@@ -38,16 +37,11 @@ export interface ReceivedMail {
   readonly isStored: boolean
 }
 
-/** A link from one of our tabs to a tab of a peer. */
-export interface MailLink {
-  /** The connection id of our tab. */
-  readonly localTabId: string
-  /** The connection id of the peer's tab. */
-  readonly remoteTabId: string
+/** A connected tab of a peer, and the user as whom it is logged in. */
+export interface PeerTab {
   readonly peer: PeerId
+  readonly connectionId: string
   readonly userId: string | undefined
-  /** The device that the peer's tab claims to be on. Undefined without a persistent identity. */
-  readonly device: PeerId | undefined
 }
 
 export type ToLeader =
@@ -66,16 +60,8 @@ export type ToLeader =
   | { readonly kind: 'replayReceipts'; readonly channel: string }
   /** The application has had this receipt, so the leader can delete it. */
   | { readonly kind: 'deleteReceipt'; readonly receiptNumber: number }
-  /** The peer is reachable from this tab. The leader answers with `greet` if it has mail for it. */
-  | { readonly kind: 'peerConnected'; readonly peer: PeerId }
-  | { readonly kind: 'linkOpened' | 'linkClosed'; readonly link: MailLink }
-  /** A frame for the outbox or the inbox has arrived on this link. */
-  | {
-      readonly kind: 'frameReceived'
-      readonly link: MailLink
-      readonly via: Via
-      readonly frame: LinkFrame
-    }
+  /** A peer's tab says that it does not run mail. The leader answers only if it believes that. */
+  | { readonly kind: 'checkNoMailClaim'; readonly tab: PeerTab }
   /** Asks for the received mail that no tab has handled yet. */
   | { readonly kind: 'replayMessages' }
   /** Asks the leader to acknowledge all received mail now, instead of after the usual delay. */
@@ -92,7 +78,7 @@ interface Deliver {
 
 export type FromLeader =
   /** The mail has reached a device or its mailbox, so `send()` can resolve. */
-  | { readonly kind: 'sent'; readonly id: string; readonly via: Via }
+  | { readonly kind: 'sent'; readonly id: string }
   /** The user of some unaddressed mail has been found. */
   | { readonly kind: 'recipientFound'; readonly id: string; readonly to: PeerId }
   /** The mail never entered the outbox. */
@@ -106,12 +92,8 @@ export type FromLeader =
   | Deliver
   /** Tabs refuse this mail if it is still waiting for a listener. */
   | { readonly kind: 'refuseIfUnclaimed'; readonly from: PeerId; readonly id: string }
-  /** Tabs that are connected to this peer should ask it for its device, to open a link for mail. */
-  | { readonly kind: 'greet'; readonly peer: PeerId }
-  /** The peer has no persistent identity, so mail to it takes the link directly. */
-  | { readonly kind: 'peerIsEphemeral'; readonly link: MailLink }
-  /** The tab that has this link should send the frames on it. */
-  | { readonly kind: 'sendOnLink'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
+  /** Answers `checkNoMailClaim`. Messages may take the link to this tab. */
+  | { readonly kind: 'noMailClaimConfirmed'; readonly tab: PeerTab }
   /** A new device of our user has taken over the mailbox of another. */
   | { readonly kind: 'deviceReplaced'; readonly replacement: DeviceReplacement }
   /** Answers `flushAcks`. */

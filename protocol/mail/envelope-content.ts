@@ -1,12 +1,10 @@
-// Defines what an envelope contains once it is decrypted, and the frames on a *link* (a live
-// connection between two tabs). A link lets mail bypass the mailbox, and also carries the messages
-// that are meant for a single tab, which are never mailed. README.md shows the layouts.
+// Defines what an envelope contains once it is decrypted. README.md shows the layouts.
 //
 // A *sequence* is the numbered messages from one sender to one recipient at one priority.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
-import { ACKNOWLEDGEMENT, messageNumberCodec, sequenceIdCodec } from './acknowledgement.ts'
+import { messageNumberCodec, sequenceIdCodec } from './acknowledgement.ts'
 import { priorityCodec } from './frames.ts'
 import { ACCESS_KEY_BYTES, ACK_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'
 
@@ -70,25 +68,6 @@ const CONTENT = t.record({
 })
 export type Content = t.Infer<typeof CONTENT>
 
-const LINK_FRAME = t.union({
-  /** Names the sending tab's device. `wantsReply` asks the other side for its own `hello`. */
-  hello: { wantsReply: t.flag, device: peerIdCodec },
-  content: CONTENT,
-  /**
-   * A mailed acknowledgement is authenticated by being encrypted with `ackKey`. A link is already
-   * encrypted, so here the key is simply included.
-   */
-  acknowledgement: { ackKey: ackKeyCodec, acknowledgement: ACKNOWLEDGEMENT },
-  /**
-   * Answers `acknowledgement`: the sender of the messages has stored the acknowledgement with this
-   * `revision`. The receiver then does not need to mail a copy of the acknowledgement.
-   */
-  ackConfirmed: { sequenceId: sequenceIdCodec, revision: t.u48 },
-  /** A listener has handled a message that has bypassed the outbox, such as one to a single tab. */
-  handled: { id: messageIdCodec },
-})
-export type LinkFrame = t.Infer<typeof LINK_FRAME>
-
 /** The data of mail to our own devices, which tells them what we have sent to somebody else. */
 export const OWN_COPY = t.record({
   to: peerIdCodec,
@@ -99,6 +78,3 @@ export const OWN_COPY = t.record({
 
 export const encodeContent = (content: Content) => t.encode(CONTENT, content)
 export const tryDecodeContent = (bytes: Uint8Array) => t.tryDecode(CONTENT, bytes)
-
-export const encodeLinkFrame = (frame: LinkFrame) => t.encode(LINK_FRAME, frame)
-export const tryDecodeLinkFrame = (bytes: Uint8Array) => t.tryDecode(LINK_FRAME, bytes)

@@ -9,12 +9,6 @@ import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 
 // ---- delivery -----------------------------------------------------------------------------------
 
-/**
- * If a link has delivered nothing for this long, the messages that are waiting on it are also sent
- * by mail. The peer may have crashed, and detecting a crash takes longer than the default timeout
- * of `send()`.
- */
-export const MAIL_LINK_STALL_MS = 5_000
 /** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */
 export const MAIL_RETRY_BASE_MS = 1_000
 export const MAIL_RETRY_MAX_MS = 5 * MINUTE_MS
@@ -45,7 +39,7 @@ export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 export const MAIL_PEERS_MAX = 4_096
 /**
  * An acknowledgement waits this long before it is mailed, so that one envelope covers a burst of
- * messages and their handling, and none is needed if a link is faster.
+ * messages and their handling.
  */
 export const MAIL_ACK_DELAY_MS = 2_000
 
@@ -157,13 +151,8 @@ export const MAIL_RECEIVING_CHAINS_MAX = 6
  * the limit, a new device replaces one that is offline (mailbox/device-roster.ts).
  */
 export const MAIL_DEVICES_MAX = 4
-/**
- * How long a peer's device list is cached for messages sent over a link. Fetching the list for
- * every message would cost more than sending the message.
- */
+/** While mail to a peer is unconfirmed, its list of devices is refreshed at most this often. */
 export const MAIL_DEVICE_CACHE_MS = 60_000
-/** How long a message waits for the peer's device list, before we judge its link without one. */
-export const MAIL_DEVICES_WAIT_MS = 2_000
 /**
  * How many ids of undecryptable envelopes the edge lists for an identity. A sender remembers as
  * many of its own latest ids for each device, in order to recognise them in that list.

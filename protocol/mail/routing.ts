@@ -1,9 +1,9 @@
 // Decides the route and the outcome of each call of `send()` in one tab. Its host is
 // client/mail/send-calls.ts.
 //
-// A message normally goes to the outbox, which runs in the *leader*, the one tab of this device
-// that stores mail. It takes a link directly if it is meant for a single tab, if the peer has no
-// mailbox, or if it cannot be mailed.
+// A message goes to the outbox, and from there to the recipient's mailboxes, even if the recipient
+// is online. It takes a link only if it cannot be mailed: it is meant for a single tab or is too
+// large, the recipient does not run mail or has never had a mailbox, or our storage has failed.
 //
 // A call's timeout limits only how long the caller waits. The message stays on its way, and a later
 // failure is reported as a receipt. So each failure reaches the application in exactly one form.
@@ -42,8 +42,8 @@ export interface ChannelReceipt {
 export interface PeerView<Endpoint> {
   /** Returns the recipient's endpoint, if this tab has a link to one. */
   findEndpoint(message: MessageSummary): Endpoint | undefined
-  /** True if the endpoint has no persistent identity, and so no mailbox. */
-  isEphemeral(endpoint: Endpoint): boolean
+  /** True if the endpoint does not run mail, as is the case without a persistent identity. */
+  lacksMail(endpoint: Endpoint): boolean
   /** True if the edge has said that the peer has never had a device. */
   lacksMailbox(peer: PeerId): boolean
 }
@@ -72,8 +72,8 @@ export type RoutingInput<Endpoint> =
     }
   /** The link could not deliver the message, or the application has aborted the call. */
   | { readonly kind: 'linkFailed' | 'aborted'; readonly id: string; readonly error: WaypostError }
-  /** A connected peer has turned out to have no persistent identity. */
-  | { readonly kind: 'peerIsEphemeral'; readonly peer: PeerId }
+  /** A connected peer has turned out not to run mail. */
+  | { readonly kind: 'peerLacksMail'; readonly peer: PeerId }
   /** No tab can open the outbox. This holds until the next `leaderChanged`. */
   | { readonly kind: 'storageFailed'; readonly failure: Failure }
   | { readonly kind: 'leaderChanged' | 'close' | 'wake' }
@@ -151,8 +151,8 @@ export class RoutingMachine<Endpoint>
       case 'aborted':
         this.#effects.push({ kind: 'cancelMail', id: input.id })
         return this.#failAndReport(input.id, input.error)
-      case 'peerIsEphemeral':
-        return this.#divertToLink(input.peer, (endpoint) => this.#peers.isEphemeral(endpoint))
+      case 'peerLacksMail':
+        return this.#divertToLink(input.peer, (endpoint) => this.#peers.lacksMail(endpoint))
       case 'storageFailed':
         return this.#handleStorageFailure(input.failure)
       case 'leaderChanged':
@@ -205,7 +205,7 @@ export class RoutingMachine<Endpoint>
 
   #canMail(message: MessageSummary, endpoint: Endpoint): boolean {
     const hasStorage = this.#storageFailure === undefined
-    return fitsMailbox(message) && hasStorage && !this.#peers.isEphemeral(endpoint)
+    return fitsMailbox(message) && hasStorage && !this.#peers.lacksMail(endpoint)
   }
 
   #mailOrFail(pending: Pending): void {

@@ -9,7 +9,7 @@ import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
-import { decodeMessage, readFlags, readSentAtMs } from '../../protocol/core/channels/messages.ts'
+import { decodeMessage, isForAllEndpoints, readSentAtMs } from '../../protocol/core/channels/messages.ts'
 import {
   parseAttemptInfo,
   parseIceServers,
@@ -65,7 +65,7 @@ export const decoders: Decoders = {
     parsePathInfo: ofJson(parsePathInfo),
     parseAttemptInfo: ofJson(parseAttemptInfo),
   },
-  'protocol/core/channels/messages.ts': { decodeMessage, readFlags, readSentAtMs },
+  'protocol/core/channels/messages.ts': { decodeMessage, isForAllEndpoints, readSentAtMs },
   'protocol/core/edge/settings/edge-list.ts': { parseEdges: ofJson(parseEdges) },
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },

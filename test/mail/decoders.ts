@@ -7,11 +7,11 @@ import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-pu
 import {
   OWN_COPY,
   tryDecodeContent,
-  tryDecodeLinkFrame,
 } from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
+import { PROBE } from '../../protocol/mail/probe.ts'
 import { tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/put-request.ts'
 import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
 
@@ -25,10 +25,10 @@ export const decoders: Decoders = {
   'protocol/mail/crypto/prekey-publication.ts': { readHead, splitPublication },
   'protocol/mail/envelope-content.ts': {
     tryDecodeContent,
-    tryDecodeLinkFrame,
     ownCopy: ofCodec(OWN_COPY),
   },
   'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
+  'protocol/mail/probe.ts': { probe: ofCodec(PROBE) },
   'protocol/mail/frames.ts': { tryDecodeMail },
   'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },
   'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR_CODEC) },

@@ -3,7 +3,7 @@
 // other sender is a *stranger*, and must do a proof of work.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { KIB, MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
@@ -29,9 +29,6 @@ const DeviceList = s.object(
     mailboxTags: s.described(
       'For each device, a value that changes if its mailbox is emptied',
       s.list(s.base64url),
-    ),
-    isMailOnly: s.optional(
-      s.described('A removed device may still be in rooms, so do not use links', s.flag),
     ),
     hasRemovals: s.optional(s.described('Whether a device has ever been removed', s.flag)),
     unreadable: s.described(
@@ -122,25 +119,12 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   return device.stub.fetch(await socketRequest(c, headers))
 }
 
-/**
- * A device that has been removed may still be in rooms, where it could receive messages over links.
- * For this long after a removal, we therefore tell senders to use only the mailboxes. The device
- * loses its links within seconds, but a sender that is reconnecting learns of that later.
- */
-const MAIL_ONLY_MS = MINUTE_MS
-
 async function listDevices(c: EdgeContext): Promise<Response> {
   const listing = await getFirstMailbox(c, getOwner(c)).listing()
   const { devices: allDevices, removedAtMs, unreadable } = listing
   const { mailboxTags, version } = await tagListing(listing)
 
   const hasRemovals = removedAtMs !== undefined
-  const isRemovalRecent = hasRemovals && Date.now() - removedAtMs < MAIL_ONLY_MS
-
-  // Only an edge that authorises its users can put a removed device out of its rooms. On an open
-  // edge the device can stay for ever, so avoiding links for a minute would gain nothing.
-  const authorisesUsers = c.get('access') !== undefined
-  const isMailOnly = isRemovalRecent && authorisesUsers
 
   const body: s.TypeOf<typeof DeviceList> = {
     devices: activeDevices(allDevices),
@@ -149,9 +133,8 @@ async function listDevices(c: EdgeContext): Promise<Response> {
     // This is the device in the first slot, even if it is inactive or has been removed.
     first: allDevices[0]?.id ?? null,
     unreadable,
-    // The two flags are present only if they are true.
+    // The flag is present only if it is true.
     ...(hasRemovals && { hasRemovals }),
-    ...(isMailOnly && { isMailOnly }),
   }
 
   return c.json(body)

@@ -86,10 +86,7 @@ export class ChannelSender {
     // The options are not checked yet, because invalid ones must reject the promise and not throw.
     const isReliable = options?.reliable !== false
     const recipient = options?.to as Partial<Endpoint> | undefined
-    const id = newMessageId({
-      isForAllEndpoints: !recipient?.connectionId,
-      wantsReceipt: isReliable && this.#owner.wantsReceipts === true,
-    })
+    const id = newMessageId({ isForAllEndpoints: !recipient?.connectionId })
 
     const message = { kind: 'message', channel, id, value, isCompressed: false } as const
     const sending = this.#sendMessage(message, options)
@@ -127,7 +124,7 @@ export class ChannelSender {
 
     const endpoint = owner.findOwnEndpoint?.(options.to) ?? owner.findEndpoint(options.to)
     const requestNumber = ++this.#lastRequestNumber
-    const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
+    const id = newMessageId({ isForAllEndpoints: false })
 
     const sending = this.#encodeAndTransmit(
       { kind: 'request', channel, id, value, isCompressed: false, requestNumber },

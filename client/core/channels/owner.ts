@@ -65,8 +65,6 @@ interface RoomOnly {
 interface ClientOnly {
   /** The names of the options for mail, which `send()` accepts in addition to `SendOptions`. */
   readonly extraOptions: readonly string[]
-  /** True if reliable messages ask their receiver for receipts. */
-  readonly wantsReceipts: boolean
   /** Once this is true, no message is delivered, so that mail still has it after a restart. */
   readonly isClosed: boolean
   /** Called for each reliable message that the application sends. */

@@ -200,29 +200,26 @@ function readContent(values: readonly unknown[]): ContentMessage | undefined {
 //
 // An id starts with ten random bytes, so that several endpoints of one sender need no coordination,
 // and ends with the time of sending in milliseconds. That way `sentAt` takes no extra space, and is
-// the same on every path. The two lowest bits of the first byte are flags.
+// the same on every path. The lowest bit of the first byte is a flag.
 
 const SENT_AT_OFFSET = 10
-const FOR_ALL_ENDPOINTS = 0b01
-const WANTS_RECEIPT = 0b10
+const FOR_ALL_ENDPOINTS = 1
 
 export interface MessageFlags {
   /** Asks the receiving endpoint to forward the message to the peer's other endpoints. */
   readonly isForAllEndpoints: boolean
-  readonly wantsReceipt: boolean
 }
 
 /** `randomBytes` must have `MESSAGE_ID_BYTES` bytes. */
 export function messageId(
   randomBytes: Uint8Array,
   sentAtMs: number,
-  { isForAllEndpoints, wantsReceipt }: MessageFlags,
+  flags: MessageFlags,
 ): Uint8Array {
   const id = randomBytes.slice()
-  const flags = (isForAllEndpoints ? FOR_ALL_ENDPOINTS : 0) | (wantsReceipt ? WANTS_RECEIPT : 0)
 
-  // The flags replace two of the random bits.
-  id[0] = ((id[0] ?? 0) << 2) | flags
+  // The flag replaces one of the random bits.
+  id[0] = ((id[0] ?? 0) << 1) | (flags.isForAllEndpoints ? FOR_ALL_ENDPOINTS : 0)
 
   // The time is a big-endian integer of six bytes.
   let remaining = sentAtMs
@@ -234,12 +231,8 @@ export function messageId(
   return id
 }
 
-export function readFlags(id: Uint8Array): MessageFlags {
-  const flags = id[0] ?? 0
-  return {
-    isForAllEndpoints: (flags & FOR_ALL_ENDPOINTS) !== 0,
-    wantsReceipt: (flags & WANTS_RECEIPT) !== 0,
-  }
+export function isForAllEndpoints(id: Uint8Array): boolean {
+  return ((id[0] ?? 0) & FOR_ALL_ENDPOINTS) !== 0
 }
 
 export function readSentAtMs(id: Uint8Array): number {

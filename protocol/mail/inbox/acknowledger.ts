@@ -1,24 +1,32 @@
 // Tells senders what has become of their messages, for the inbox machine.
 //
 // One acknowledgement covers a whole *sequence*, the numbered messages from one sender at one
-// priority. After each change, it goes out at once over a *link* (a live connection), if there is
-// one. Unless the sender confirms it there, it is mailed later, when ack-schedule.ts says so.
+// priority. So each sequence has at most one pending. It waits a moment for further changes,
+// is then put into the sender's mailbox, and is retried with backoff.
 
-import type { PeerId } from '../../core/identity/peer-id.ts'
+import { backoffMs } from '../../core/base/backoff.ts'
+import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import { lastNumber } from '../acknowledgement.ts'
-import type { Path } from '../path.ts'
-import { AckSchedule } from './ack-schedule.ts'
+import { MAIL_ACK_DELAY_MS } from '../limits.ts'
 import { type HeldParts, missingPredecessors } from './held-parts.ts'
 import { sequenceKey } from './record-keys.ts'
 import type { SequenceTable } from './sequence-table.ts'
-import type { AckAttemptEnded, AckConfirmed, InboxEffect, InboxSequence } from './types.ts'
+import type { AckAttemptEnded, InboxEffect, InboxSequence } from './types.ts'
+
+const ACK_RETRY_MAX_MS = HOUR_MS
+
+interface PendingAck {
+  /** `NEVER` while the request that sends it is in flight. */
+  sendAtMs: number
+  failures: number
+}
 
 export class Acknowledger {
   readonly #sequences: SequenceTable
   /** The parts of the messages that are incomplete, or that wait for an earlier message. */
   readonly #heldParts: HeldParts
   readonly #emit: (effect: InboxEffect) => void
-  readonly #schedule = new AckSchedule()
+  readonly #pending = new Map<InboxSequence, PendingAck>()
   /** The sequences that have changed since the last `sendDue`. */
   readonly #changed = new Set<InboxSequence>()
 
@@ -28,90 +36,70 @@ export class Acknowledger {
     this.#emit = emit
 
     for (const sequence of sequences.all.filter(({ isAckOwed }) => isAckOwed)) {
-      this.#schedule.restore(sequence)
+      this.#pending.set(sequence, { sendAtMs: 0, failures: 0 })
     }
   }
 
   get wakeAtMs(): number {
-    return this.#schedule.wakeAtMs
+    return [...this.#pending.values()].reduce((min, { sendAtMs }) => Math.min(min, sendAtMs), NEVER)
   }
 
-  isOwedTo(peer: PeerId): boolean {
-    return [...this.#schedule.sequences()].some(({ from }) => from === peer)
-  }
-
-  /** `via` is the path of the message that has caused the change, if there is one. */
-  markChanged(sequence: InboxSequence, via?: Path): void {
+  markChanged(sequence: InboxSequence): void {
     this.#changed.add(sequence)
-
-    // Mailing acknowledgements is rate limited, because messages over a link cost their sender
-    // nothing. A sender that has mailed its message has paid as much as our answer costs.
-    if (via === 'mailbox') {
-      this.#schedule.exemptFromRateLimit(sequence)
-    }
   }
 
   forget(sequence: InboxSequence): void {
-    this.#schedule.delete(sequence)
+    this.#pending.delete(sequence)
     this.#changed.delete(sequence)
   }
 
-  /** Acknowledges each change over the link, and mails what is due. Urgency skips the delays. */
+  /** Records the changes, and sends what is due. Urgency skips the delay and the backoff. */
   sendDue(nowMs: number, { isUrgent }: { readonly isUrgent: boolean }): void {
     for (const sequence of this.#changed) {
       sequence.revision += 1
       sequence.isAckOwed = true
       this.#emit(saveSequence(sequence))
-      this.#send('sendAckByLink', sequence)
-      this.#schedule.schedule(sequence, nowMs)
+
+      if (!this.#pending.has(sequence)) {
+        this.#pending.set(sequence, { sendAtMs: nowMs + MAIL_ACK_DELAY_MS, failures: 0 })
+      }
     }
 
     this.#changed.clear()
 
-    for (const sequence of this.#schedule.startDue(nowMs, { isUrgent })) {
-      this.#send('sendAckByMail', sequence)
-    }
-  }
-
-  /** A new link can carry the acknowledgements that we owe its peer. */
-  onLinkOpened(peer: PeerId): void {
-    for (const sequence of this.#schedule.sequences()) {
-      if (sequence.from === peer) {
-        this.#send('sendAckByLink', sequence)
+    for (const [sequence, pending] of this.#pending) {
+      const isInFlight = pending.sendAtMs === NEVER
+      if (!isInFlight && (isUrgent || pending.sendAtMs <= nowMs)) {
+        pending.sendAtMs = NEVER
+        this.#send(sequence)
       }
     }
   }
 
-  /** An attempt to mail has ended. If it was confirmed, nothing is left to retry. */
-  onAttemptEnded({ from, sequenceId }: AckAttemptEnded, nowMs: number): void {
+  onAttemptEnded({ from, sequenceId, revision, isDone }: AckAttemptEnded, nowMs: number): void {
     const sequence = this.#sequences.find(from, sequenceId)
-    if (sequence !== undefined) {
-      this.#schedule.retryLater(sequence, nowMs)
-    }
-  }
-
-  onConfirmed({ from, sequenceId, revision }: AckConfirmed, nowMs: number): void {
-    const sequence = this.#sequences.find(from, sequenceId)
-    if (sequence === undefined || !this.#schedule.has(sequence)) {
+    const pending = sequence && this.#pending.get(sequence)
+    if (sequence === undefined || pending === undefined) {
       return
     }
 
-    if (revision === sequence.revision) {
+    if (isDone && revision === sequence.revision) {
       sequence.isAckOwed = false
-      this.#schedule.delete(sequence)
+      this.#pending.delete(sequence)
       this.#emit(saveSequence(sequence))
-    } else {
-      // The sender has confirmed an older acknowledgement than our latest. It is evidently getting
-      // them, so we give it time to confirm the latest one before we mail that.
-      this.#schedule.postpone(sequence, nowMs)
+      return
     }
+
+    // The attempt has failed, or the sequence has changed meanwhile.
+    pending.failures = isDone ? 0 : pending.failures + 1
+    pending.sendAtMs = nowMs + backoffMs(pending.failures, MAIL_ACK_DELAY_MS, ACK_RETRY_MAX_MS)
   }
 
-  #send(kind: 'sendAckByLink' | 'sendAckByMail', sequence: InboxSequence): void {
+  #send(sequence: InboxSequence): void {
     const { id, revision, ranges } = sequence
     const acknowledgement = { sequenceId: id, revision, hasGap: this.#hasGap(sequence), ranges }
 
-    this.#emit({ kind, sequence: { ...sequence }, acknowledgement })
+    this.#emit({ kind: 'sendAck', sequence: { ...sequence }, acknowledgement })
   }
 
   /** Returns true if the sender should repeat its messages, because one of them is missing. */

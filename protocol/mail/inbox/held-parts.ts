@@ -58,12 +58,9 @@ export class HeldParts {
       return undefined
     }
 
-    const storedTimes = pieces.map(({ storedAtMs }) => storedAtMs)
-    const areAllFromMailbox = storedTimes.every((atMs) => atMs !== undefined)
-
     return {
       data: concat(pieces.map((piece) => piece.part.bytes)),
-      storedAtMs: areAllFromMailbox ? Math.max(...storedTimes) : undefined,
+      storedAtMs: Math.max(...pieces.map(({ storedAtMs }) => storedAtMs)),
     }
   }
 }

@@ -1,6 +1,5 @@
 // The receiver's half of the mail protocol. It puts messages in order, drops duplicates and hands
-// the messages to the application. It treats those from a live connection exactly like those from
-// the mailbox. The host decrypts what arrives, and stores the machine's state.
+// the messages to the application. The host decrypts what arrives, and stores the machine's state.
 //
 // A *sequence* is the numbered messages from one sender at one priority. Its `ranges` record the
 // status of each number so far: skipped, delivered to this device, handled or refused. A large
@@ -13,12 +12,11 @@
 // 1. A sequence's messages are accepted at most once, and in the order of their numbers.
 // 2. A message is skipped only if it has expired, or its sender has given it up or is blocked.
 // 3. An accepted message stays stored until the application has handled or refused it.
-// 4. An acknowledgement stays pending, across restarts, until the sender or its mailbox stores it.
+// 4. An acknowledgement stays pending, across restarts, until the sender's mailbox stores it.
 
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
-import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
 import { Acknowledger, saveSequence } from './acknowledger.ts'
 import { inboxShare } from './capacity.ts'
@@ -99,10 +97,6 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     return atMs === NEVER ? undefined : atMs
   }
 
-  owesAckTo(peer: PeerId): boolean {
-    return this.#acks.isOwedTo(peer)
-  }
-
   receive(input: InboxInput, nowMs: number): readonly InboxEffect[] {
     this.#effects = []
 
@@ -140,16 +134,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         }
         break
 
-      case 'ackConfirmed':
-        this.#acks.onConfirmed(input, nowMs)
-        break
-
       case 'ackAttemptEnded':
         this.#acks.onAttemptEnded(input, nowMs)
-        break
-
-      case 'linkOpened':
-        this.#acks.onLinkOpened(input.from)
         break
 
       case 'flush':
@@ -162,13 +148,13 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   // ---- ordering ---------------------------------------------------------------------------------
 
   #receivePart(arrival: Arrival, dateMs: number): void {
-    const { from, via, part, storedAtMs } = arrival
+    const { from, part, storedAtMs } = arrival
     const { number, oldestNumber, expiresAtMs } = part.header
     const known = this.#sequences.find(from, part.header.sequenceId)
     const isNew = known === undefined || !hasStatus(known, number)
 
     // The sender has already reported such a message as expired, so it must not be delivered.
-    if (isNew && via === 'mailbox' && hasExpiredInMailbox(expiresAtMs, dateMs)) {
+    if (isNew && hasExpiredInMailbox(expiresAtMs, dateMs)) {
       return
     }
 
@@ -189,10 +175,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
 
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
-    this.#acks.markChanged(sequence, via)
+    this.#acks.markChanged(sequence)
 
     if (isNew) {
-      const held = { from, via, part, storedAtMs }
+      const held = { from, part, storedAtMs }
       this.#heldParts.add(held)
       this.#effects.push({ kind: 'savePart', key: partKey(held), value: held })
     }
@@ -251,16 +237,16 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #accept(
     sequence: InboxSequence,
-    { from, via, part }: HeldPart,
+    { from, part }: HeldPart,
     assembled: AssembledMessage,
   ): void {
     const { id, number, priority } = part.header
 
     // For the sender, a message is delivered once this device has stored it.
     sequence.ranges = withStatus(sequence.ranges, number, 'delivered')
-    this.#acks.markChanged(sequence, via)
+    this.#acks.markChanged(sequence)
 
-    const message = { from, sequenceId: sequence.id, number, id, priority, via, ...assembled }
+    const message = { from, sequenceId: sequence.id, number, id, priority, ...assembled }
     this.#waiting.push(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(from, message), value: message })
   }
@@ -308,7 +294,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     const sequence = this.#sequences.find(message.from, message.sequenceId)
     if (sequence !== undefined && findStatus(sequence.ranges, message.number) === 'delivered') {
       sequence.ranges = withStatus(sequence.ranges, message.number, status)
-      this.#acks.markChanged(sequence, message.via)
+      this.#acks.markChanged(sequence)
     }
   }
 

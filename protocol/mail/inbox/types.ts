@@ -1,14 +1,12 @@
 // The stored records, inputs and effects of the inbox machine.
 //
 // A *sequence* is the numbered messages from one sender at one priority. A large message travels in
-// several *parts*. A *link* is a live connection to the sender, which bypasses the mailbox. A
-// record's `via` says which of the two it came by.
+// several *parts*.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement, StatusRange } from '../acknowledgement.ts'
 import type { Part } from '../envelope-content.ts'
-import type { Path } from '../path.ts'
 
 export interface InboxSequence {
   /** The sender's identity. */
@@ -26,7 +24,7 @@ export interface InboxSequence {
   lastArrivalDateMs: number
   /** Counts the changes of the sequence, and so identifies an acknowledgement. */
   revision: number
-  /** True until the sender or its mailbox has stored the acknowledgement of this revision. */
+  /** True until the sender's mailbox has stored the acknowledgement of this revision. */
   isAckOwed: boolean
   /** What became of each message, as ranges of numbers. */
   ranges: readonly StatusRange[]
@@ -35,10 +33,9 @@ export interface InboxSequence {
 /** A part that waits for the rest of its message, or for an earlier message. */
 export interface HeldPart {
   readonly from: PeerId
-  readonly via: Path
   readonly part: Part
-  /** When the mailbox stored it, by the edge's clock. A part from a link has no such time. */
-  readonly storedAtMs: number | undefined
+  /** When the mailbox stored it, by the edge's clock. */
+  readonly storedAtMs: number
 }
 
 /** A complete message that the application has not handled yet. */
@@ -48,38 +45,31 @@ export interface InboxMessage {
   readonly number: number
   readonly id: string
   readonly priority: Priority
-  readonly via: Path
-  /** When the mailbox stored the last of its parts, if they all came from there. */
-  readonly storedAtMs: number | undefined
+  /** When the mailbox stored the last of its parts. */
+  readonly storedAtMs: number
   readonly data: Uint8Array
 }
 
-/** A part that has just been decrypted, or has come over a link. */
+/** A part that has just been decrypted. */
 export interface Arrival {
   readonly from: PeerId
   /** The sender's device and the key to its mailbox, as in `InboxSequence`. */
   readonly device: PeerId
   readonly accessKey: Uint8Array | undefined
-  readonly via: Path
   readonly part: Part
-  readonly storedAtMs?: number
+  readonly storedAtMs: number
   /** True if the application has blocked the sender. */
   readonly isBlocked: boolean
 }
 
-/** The sender or its mailbox has this acknowledgement, or that mailbox is gone for good. */
-export interface AckConfirmed {
-  readonly kind: 'ackConfirmed'
-  readonly from: PeerId
-  readonly sequenceId: string
-  readonly revision: number
-}
-
-/** Answers `sendAckByMail`, whether or not the attempt has succeeded. */
+/** Answers `sendAck`, whether or not the attempt has succeeded. */
 export interface AckAttemptEnded {
   readonly kind: 'ackAttemptEnded'
   readonly from: PeerId
   readonly sequenceId: string
+  readonly revision: number
+  /** True if the sender's mailbox has stored the acknowledgement, or is gone for good. */
+  readonly isDone: boolean
 }
 
 export type InboxInput =
@@ -92,10 +82,7 @@ export type InboxInput =
     }
   /** The application listens for mail, but not on this message's channel. */
   | { readonly kind: 'unclaimed'; readonly message: InboxMessage }
-  | AckConfirmed
   | AckAttemptEnded
-  /** A link to this sender has opened, which can carry the pending acknowledgements. */
-  | { readonly kind: 'linkOpened'; readonly from: PeerId }
   /** Mails the pending acknowledgements now, because the network is back or the page may close. */
   | { readonly kind: 'flush' }
   | { readonly kind: 'wake' }
@@ -112,9 +99,9 @@ type OutwardEffect =
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
   /** The inbox is full. Refuse this message, unless a listener has taken it by now. */
   | { readonly kind: 'evict'; readonly message: InboxMessage }
-  /** Send the acknowledgement over a link, if there is one, or to the sender's mailbox. */
+  /** Put the acknowledgement into the sender's mailbox. */
   | {
-      readonly kind: 'sendAckByLink' | 'sendAckByMail'
+      readonly kind: 'sendAck'
       readonly sequence: InboxSequence
       readonly acknowledgement: Acknowledgement
     }

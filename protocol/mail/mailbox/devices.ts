@@ -30,11 +30,6 @@ export interface DeviceList {
   readonly version?: string | undefined
   /** One for each device. It changes if the device has lost its mailbox and got an empty one. */
   readonly mailboxTags?: readonly (string | undefined)[]
-  /**
-   * True if senders must use mailboxes instead of live connections, because a removed device may
-   * still have connections open, on which it could pose as another device.
-   */
-  readonly isMailOnly?: boolean
   /** True if a device has ever been removed or has signed out. */
   readonly hasRemovals?: boolean
   /** The ids of the latest messages (envelopes) that a device could not decrypt. */

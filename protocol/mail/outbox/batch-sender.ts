@@ -1,6 +1,5 @@
-// Sends the messages of one sequence (sequence.ts) to the recipient's devices, in batches. A device
-// gets them over a *link* (a live connection) if it has one, and otherwise by a *put*, a request
-// that stores them in its mailbox. We make no puts while our list of the devices is *stale*, which
+// Sends the messages of one sequence (sequence.ts) to the recipient's devices, in batches. Each batch
+// is one *put*, a request that stores it in a device's mailbox. We make no puts while our list of the devices is *stale*, which
 // means that we suspect it to be wrong.
 //
 // A name that ends in `Through` is the number of the last message that it covers.
@@ -12,13 +11,12 @@ import type { PendingMessages } from './pending-messages.ts'
 import type { RecipientDevices } from './recipient-devices.ts'
 import {
   type BatchLimits,
-  LINK_BATCH,
   PROBE_BATCH,
   PUT_BATCH,
   type SelectedMessage,
   selectMessages,
 } from './selection.ts'
-import type { Batch, OutboxEffect, OutboxMessage } from './types.ts'
+import type { Batch, OutboxEffect } from './types.ts'
 
 interface BatchSenderPorts {
   readonly sequenceId: string
@@ -47,35 +45,18 @@ export class BatchSender {
   /** Starts the transmissions that are due. */
   sendToDevices(nowMs: number, dateMs: number): void {
     for (const device of this.#devices.all) {
-      device.checkTimers(nowMs, dateMs)
+      device.resendIfDue(dateMs)
 
-      if (device.link.state === 'working') {
-        this.#sendByLink(device, nowMs)
-      } else if (device.mailbox.isReadyForPut(nowMs) && !this.#devices.list.isStale) {
+      if (device.mailbox.isReadyForPut(nowMs) && !this.#devices.list.isStale) {
         this.#put(device, nowMs)
       }
     }
   }
 
-  #sendByLink(device: DeviceProgress, nowMs: number): void {
-    // `LINK_BATCH` limits how much may be unacknowledged at a time. We select that much, and then
-    // leave out the messages that we have already sent.
-    const withinLimits = this.#select(device, device.acknowledgedThrough, LINK_BATCH, nowMs)
-    const selected = withinLimits.filter(({ message }) => message.number > device.link.sentThrough)
-    const lastInBatch = selected.at(-1)?.message.number
-    if (lastInBatch === undefined) {
-      return
-    }
-
-    device.onSentByLink(lastInBatch, nowMs)
-    const batch = this.#prepareBatch(device, selected, lastInBatch)
-    this.#ports.emit({ kind: 'sendByLink', batch })
-  }
-
   #put(device: DeviceProgress, nowMs: number): void {
     const { mailbox } = device
     const limits = mailbox.hasLastPutFailed ? PROBE_BATCH : PUT_BATCH
-    const selected = this.#select(device, device.reachedThrough, limits, nowMs)
+    const selected = this.#select(device, limits, nowMs)
     const lastInBatch = selected.at(-1)?.message.number
     if (lastInBatch === undefined) {
       return
@@ -100,18 +81,18 @@ export class BatchSender {
     const backlog = [...this.#messages].filter(
       ({ number, hasPlaintext }) => hasPlaintext && number > device.acknowledgedThrough,
     )
-    const permit = this.#devices.resendLimits.takeForMailbox(backlog, nowMs)
+    const permit = this.#devices.resendLimit.take(backlog, nowMs)
     device.mailbox.onPermitAnswer(permit, nowMs)
 
     return permit.ok
   }
 
-  #select(device: DeviceProgress, afterNumber: number, limits: BatchLimits, nowMs: number) {
+  #select(device: DeviceProgress, limits: BatchLimits, nowMs: number) {
     return selectMessages(this.#messages, {
       acknowledgedThrough: device.acknowledgedThrough,
       devicesCheckedThrough: this.#devices.list.record.listedThrough,
       isForNextLogin: this.#devices.isNextLoginPlaceholder(device),
-      afterNumber,
+      afterNumber: device.reachedThrough,
       limits,
       nowDateMs: this.#ports.toDateMs(nowMs),
     })
@@ -131,14 +112,8 @@ export class BatchSender {
     const headers = selected.map(({ message: { id, number, expiresAtMs }, predecessors }) => {
       return { id, sequenceId, priority, number, oldestNumber, expiresAtMs, predecessors, ackKey }
     })
-    const userId = findUserId(selected.map(({ message }) => message))
     const { listVersion } = list.record
 
-    return { to, device: device.id, sequenceId, listVersion, userId, headers }
+    return { to, device: device.id, sequenceId, listVersion, headers }
   }
-}
-
-/** Returns the user to whom these messages are addressed, if any of them names one. */
-export function findUserId(messages: readonly OutboxMessage[]): string | undefined {
-  return messages.find(({ userId }) => userId !== undefined)?.userId
 }

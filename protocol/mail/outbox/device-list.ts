@@ -33,7 +33,7 @@ interface FetchResult {
   /** The version of the list, or undefined if it is empty. */
   readonly version: string | undefined
   readonly isEmpty: boolean
-  /** True if we have a device to send to. One that is connected to us counts, even if unlisted. */
+  /** True if we have a device to send to. The placeholder for the next login counts. */
   readonly hasUsableDevice: boolean
   /** The number of our newest message now, when the answer has arrived. */
   readonly newestNumber: number

@@ -1,32 +1,23 @@
 // Tracks how far one of a recipient's devices has got with our numbered messages. A name that ends
 // in `Through` is the number of the last message that it covers.
-//
-// Messages take the device's *link* (a live connection) while that works, and otherwise go into its
-// mailbox. The receiver drops duplicates, so either path can take over at any moment.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_RETRY_MAX_MS } from '../limits.ts'
-import type { Path } from '../path.ts'
-import { LinkProgress } from './link-progress.ts'
 import { MailboxProgress } from './mailbox-progress.ts'
 import type { DeviceProgressRecord } from './types.ts'
 
 export class DeviceProgress {
   readonly id: PeerId
-  readonly link = new LinkProgress()
   readonly mailbox: MailboxProgress
   #acknowledgedThrough: number
-  /** The device may have got these messages over a link, or before we were restarted. */
-  #maybeReceivedThrough: number
   /** The last gap that the device reported, and when we began to repeat the messages for it. */
   #lastGap: { readonly afterNumber: number; readonly atMs: number } | undefined
 
-  constructor(record: DeviceProgressRecord, { maybeReceivedThrough = 0 } = {}) {
+  constructor(record: DeviceProgressRecord, { maybeStoredThrough = 0 } = {}) {
     this.id = record.id
-    this.mailbox = new MailboxProgress(record)
+    this.mailbox = new MailboxProgress(record, maybeStoredThrough)
     this.#acknowledgedThrough = record.acknowledgedThrough
-    this.#maybeReceivedThrough = maybeReceivedThrough
   }
 
   /** Returns the part of the state that survives a restart. */
@@ -52,8 +43,7 @@ export class DeviceProgress {
   /** The last message that the device may have, whether or not it has told us. */
   get maybeReachedThrough(): number {
     const { maybeStoredThrough, putInFlight } = this.mailbox
-    const maybeMailedThrough = Math.max(maybeStoredThrough, putInFlight?.carriesThrough ?? 0)
-    return Math.max(this.reachedThrough, this.#maybeReceivedThrough, maybeMailedThrough)
+    return Math.max(this.reachedThrough, maybeStoredThrough, putInFlight?.carriesThrough ?? 0)
   }
 
   /** Returns true if the device lacks this message, and is likely to get it soon. */
@@ -61,32 +51,17 @@ export class DeviceProgress {
     return messageNumber > this.reachedThrough && !this.mailbox.isFailing
   }
 
-  /** Returns true if the mailbox has refused the message, and it cannot arrive in another way. */
+  /** Returns true if the mailbox has refused the message, and cannot have it from an earlier put. */
   isUndeliverable(messageNumber: number): boolean {
     const refusedThrough = this.mailbox.refusal?.refusedThrough ?? 0
     const isRefused = messageNumber > this.reachedThrough && messageNumber <= refusedThrough
 
-    const mayStillArrive =
-      this.link.state === 'working' ||
-      messageNumber <= this.#maybeReceivedThrough ||
-      messageNumber <= this.mailbox.maybeStoredThrough
-
-    return isRefused && !mayStillArrive
+    return isRefused && messageNumber > this.mailbox.maybeStoredThrough
   }
 
-  onSentByLink(lastNumber: number, nowMs: number): void {
-    this.link.onSent(lastNumber, nowMs)
-    this.#maybeReceivedThrough = Math.max(this.#maybeReceivedThrough, lastNumber)
-  }
-
-  onAcknowledged(lastNumber: number, via: Path, nowMs: number): void {
-    if (via !== 'mailbox') {
-      this.link.onAnswered()
-    }
-
+  onAcknowledged(lastNumber: number): void {
     if (lastNumber > this.#acknowledgedThrough) {
       this.#acknowledgedThrough = lastNumber
-      this.link.onAcknowledged(lastNumber, nowMs)
       this.mailbox.onAcknowledged(lastNumber)
     }
   }
@@ -102,29 +77,21 @@ export class DeviceProgress {
 
     if (!hasJustResent) {
       this.#lastGap = { afterNumber, atMs: nowMs }
-      this.resendUnacknowledged()
+      this.mailbox.forgetStored()
     }
   }
 
-  resendUnacknowledged(): void {
-    this.link.forgetSent()
-    this.mailbox.forgetStored()
-  }
-
-  /** `nowMs` is monotonic, and `dateMs` is the same moment as a wall-clock time. */
-  checkTimers(nowMs: number, dateMs: number): void {
-    // A mailbox keeps mail for a limited time, so a message that lives longer is sent again.
+  /** A mailbox keeps mail for a limited time, so a message that lives longer is sent again. */
+  resendIfDue(dateMs: number): void {
     const { repeatDateMs } = this.mailbox
     if (repeatDateMs !== undefined && repeatDateMs <= dateMs) {
-      this.resendUnacknowledged()
+      this.mailbox.forgetStored()
     }
-
-    this.link.checkForStall(nowMs)
   }
 
   /** Returns the monotonic times at which something falls due. */
   listTimers(toMonotonic: (dateMs: number) => number): number[] {
     const { retryAtMs, repeatDateMs = NEVER } = this.mailbox
-    return [this.link.stallAtMs, retryAtMs, toMonotonic(repeatDateMs)]
+    return [retryAtMs, toMonotonic(repeatDateMs)]
   }
 }

@@ -1,9 +1,9 @@
 // The sender's half of the mail protocol. It keeps each message until the recipient's devices have
-// acknowledged it, and decides when to send it, to which device, and over which path.
+// acknowledged it, and decides when to send it, and to which device.
 //
 // The numbered messages to one identity at one priority form a *sequence*, and most of the work is
 // done there (sequence.ts). This file passes each input to the sequences that it concerns, and
-// manages what they share: the size limits, the limit on requests in flight, and the open links.
+// manages what they share: the size limits, and the limit on requests in flight.
 // The host (client/mail/outbox.ts) stores the plaintext, encrypts it and makes the requests.
 //
 // A message is `queued` at first, `sent` once it is in the recipient's mailboxes, and `delivered`
@@ -25,7 +25,6 @@ import { AckFetchSchedule } from './ack-fetch-schedule.ts'
 import { storedBytes } from './pending-messages.ts'
 import { newSequenceRecord, OutboxSequence, type SequenceContext } from './sequence.ts'
 import {
-  type DeviceInput,
   type Failure,
   hasBeenDelivered,
   type NewMessage,
@@ -64,8 +63,6 @@ export interface StoredOutbox {
 export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   readonly #context: SequenceContext
   readonly #sequences = new Map<string, OutboxSequence>()
-  /** The open links, which a new sequence must be told about. */
-  readonly #links = new Map<string, DeviceInput>()
   readonly #waitingForRequest = new Set<OutboxSequence>()
   #requestsInFlight = 0
   /** The lowest number that a message gets in this run of the client. */
@@ -113,10 +110,6 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
   find(id: string): OutboxMessage | undefined {
     return this.#allSequences.find(({ messages }) => messages.get(id))?.messages.get(id)
-  }
-
-  hasMailFor(peer: PeerId): boolean {
-    return this.#sequencesTo(peer).some((sequence) => sequence.messages.size > 0)
   }
 
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
@@ -199,25 +192,15 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'ackReceived':
         return this.#passToSequence(input, nowMs)
 
-      default:
-        return this.#applyDeviceInput(input, nowMs)
+      case 'deviceDiscovered':
+      case 'resendNeeded':
+        return updateEach(this.#sequencesTo(input.to), (sequence) => sequence.receive(input, nowMs))
     }
   }
 
   #passToSequence(input: Extract<OutboxInput, { sequenceId: string }>, nowMs: number) {
     const sequences = this.#allSequences.filter(({ id }) => id === input.sequenceId)
     return updateEach(sequences, (sequence) => sequence.receive(input, nowMs))
-  }
-
-  #applyDeviceInput(input: DeviceInput, nowMs: number): readonly OutboxSequence[] {
-    const linkKey = `${input.to} ${input.device}`
-    if (input.kind === 'linkOpened') {
-      this.#links.set(linkKey, input)
-    } else if (input.kind === 'linkClosed') {
-      this.#links.delete(linkKey)
-    }
-
-    return updateEach(this.#sequencesTo(input.to), (sequence) => sequence.receive(input, nowMs))
   }
 
   /** Moves the unsent messages that were addressed to the user, and not to the old identity. */
@@ -244,7 +227,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     // otherwise reuse numbers, and its new messages would be acknowledged as duplicates.
     this.#firstNumber ??= this.#context.toDateMs(nowMs) * NUMBERS_PER_MS
 
-    const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#openSequence(message, nowMs)
+    const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#createSequence(message)
     sequence.add(message, this.#firstNumber, nowMs)
     sequence.advance(nowMs)
   }
@@ -302,19 +285,6 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     const record = newSequenceRecord(this.#context.newSecret(SEQUENCE_ID_BYTES), message)
     const sequence = new OutboxSequence(record, this.#context)
     this.#sequences.set(sequenceKey(record), sequence)
-
-    return sequence
-  }
-
-  /** Creates a sequence, and tells it about the links to its recipient that are already open. */
-  #openSequence(message: NewMessage, nowMs: number): OutboxSequence {
-    const sequence = this.#createSequence(message)
-
-    for (const link of this.#links.values()) {
-      if (link.to === message.to) {
-        sequence.receive(link, nowMs)
-      }
-    }
 
     return sequence
   }

@@ -31,7 +31,7 @@ export class MailboxProgress {
   /** Zero if the mailbox counts as having none of our messages. */
   #storedThrough: number
   /** The mailbox may have these messages, from a put to which we got no answer. */
-  #maybeStoredThrough = 0
+  #maybeStoredThrough: number
   #repeatDateMs: number | undefined
   /** Mailing the whole backlog is costly, so it takes a permit from a rate limit to begin. */
   #needsPermit: boolean
@@ -42,7 +42,8 @@ export class MailboxProgress {
   #retryAtMs = 0
   #refusal: Refusal | undefined
 
-  constructor({ storedThrough, repeatDateMs }: DeviceProgressRecord) {
+  constructor({ storedThrough, repeatDateMs }: DeviceProgressRecord, maybeStoredThrough: number) {
+    this.#maybeStoredThrough = maybeStoredThrough
     this.#storedThrough = storedThrough
     this.#repeatDateMs = repeatDateMs
     this.#needsPermit = storedThrough === 0

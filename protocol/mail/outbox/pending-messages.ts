@@ -2,7 +2,7 @@
 // states, and reports those changes to the application as *receipts*.
 //
 //   queued      It is only in the outbox.
-//   sent        It is in the recipient's mailboxes. A live connection skips this state.
+//   sent        It is in the recipient's mailboxes.
 //   delivered   One of the recipient's devices has acknowledged it.
 //   handled     The application on one of those devices has handled it.
 //
@@ -17,7 +17,6 @@ import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findStatus, type MessageStatus, type StatusRange } from '../acknowledgement.ts'
 import { MAIL_DEVICES_MAX, MAIL_TTL_MS } from '../limits.ts'
-import type { Path } from '../path.ts'
 import { EXPIRED, REFUSED } from './failures.ts'
 import { type Failure, hasBeenDelivered, type OutboxEffect, type OutboxMessage } from './types.ts'
 
@@ -46,7 +45,6 @@ interface DeviceReport {
   readonly ranges: readonly StatusRange[]
   /** The report counts only for these messages. */
   readonly acknowledgedThrough: number
-  readonly via: Path
 }
 
 export class PendingMessages {
@@ -140,7 +138,7 @@ export class PendingMessages {
   markSent(message: OutboxMessage): void {
     message.state = 'sent'
     this.#save(message)
-    this.#emit({ kind: 'resolveSend', id: message.id, via: 'mailbox' })
+    this.#emit({ kind: 'resolveSend', id: message.id })
   }
 
   giveUp(message: OutboxMessage, state: 'failed' | 'expired', failure: Failure): void {
@@ -164,7 +162,7 @@ export class PendingMessages {
   }
 
   /** One acknowledgement can move a message through several states, and each is reported. */
-  #applyStatus(message: OutboxMessage, status: MessageStatus, { device, via }: DeviceReport): void {
+  #applyStatus(message: OutboxMessage, status: MessageStatus, { device }: DeviceReport): void {
     // `skipped` only says that the device no longer waits for the message.
     if (status === 'skipped') {
       return
@@ -179,7 +177,7 @@ export class PendingMessages {
 
     if (message.state === 'queued') {
       message.state = 'sent'
-      this.#emit({ kind: 'resolveSend', id: message.id, via })
+      this.#emit({ kind: 'resolveSend', id: message.id })
     }
 
     switch (status) {

@@ -1,16 +1,15 @@
 // The devices of one recipient, as the outbox sees them. This class keeps that set in line with the
-// edge's list and with the *links* (live connections) that open, and passes news on to each device.
+// edge's list, and passes news on to each device.
 //
 // Our messages to the recipient are numbered, and a name that ends in `Through` is the number of
 // the last message that it covers.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { lastNumber } from '../acknowledgement.ts'
-import { MAIL_DEVICES_MAX } from '../limits.ts'
 import { AckKeys } from './ack-keys.ts'
 import { DeviceListStatus } from './device-list.ts'
 import { DeviceProgress } from './device-progress.ts'
-import { ResendLimits } from './resend-limits.ts'
+import { ResendLimit } from './resend-limit.ts'
 import type {
   AckReceived,
   DeviceInput,
@@ -21,21 +20,17 @@ import type {
   SequenceRecord,
 } from './types.ts'
 
-/** Anyone with the recipient's key can open links, so the unlisted devices need a bound too. */
-const TRACKED_DEVICES_MAX = 2 * MAIL_DEVICES_MAX
-
 /** What the devices need to know about the messages (see pending-messages.ts). */
 interface Messages {
   readonly newestNumber: number
   readonly deliveredThrough: number
-  readonly hasContentToSend: boolean
 }
 
 export class RecipientDevices {
   readonly list: DeviceListStatus
   /** The keys with which the devices authenticate their acknowledgements. */
   readonly ackKeys: AckKeys
-  readonly resendLimits = new ResendLimits()
+  readonly resendLimit = new ResendLimit()
   readonly #devices = new Map<PeerId, DeviceProgress>()
   readonly #recipient: PeerId
   readonly #messages: Messages
@@ -50,9 +45,9 @@ export class RecipientDevices {
     this.#options = options
 
     // Whatever was in flight before the restart may have arrived.
-    const maybeReceivedThrough = this.ackKeys.confirmableThrough
+    const maybeStoredThrough = this.ackKeys.confirmableThrough
     for (const stored of record.devices) {
-      this.#devices.set(stored.id, new DeviceProgress(stored, { maybeReceivedThrough }))
+      this.#devices.set(stored.id, new DeviceProgress(stored, { maybeStoredThrough }))
     }
   }
 
@@ -117,10 +112,7 @@ export class RecipientDevices {
     const listedIds = isSignedOut(listing) ? [placeholderId] : listing.devices
 
     for (const device of this.all) {
-      // A new identity's first device can have a link before the edge lists it.
-      const isNewIdentity = !listing.hadDevices
-      const shouldKeep = listedIds.includes(device.id) || (isNewIdentity && hasOpenLink(device))
-      if (!shouldKeep) {
+      if (!listedIds.includes(device.id)) {
         this.#remove(device)
       }
     }
@@ -160,7 +152,7 @@ export class RecipientDevices {
    * Each device acknowledges with a key of its own, which we have sent along with the messages.
    * Returns the device and the last message that it confirms, or undefined for an unknown key.
    */
-  onAckReceived({ ackKey, ranges, hasGap, via }: AckReceived, nowMs: number) {
+  onAckReceived({ ackKey, ranges, hasGap }: AckReceived, nowMs: number) {
     const key = this.ackKeys.all.find(({ secret }) => secret === ackKey)
     if (key === undefined) {
       return undefined
@@ -169,7 +161,7 @@ export class RecipientDevices {
     // A key counts only for the messages that were sent with it.
     const acknowledgedThrough = Math.min(lastNumber(ranges), key.confirmsThrough)
     const device = this.#devices.get(key.device)
-    device?.onAcknowledged(acknowledgedThrough, via, nowMs)
+    device?.onAcknowledged(acknowledgedThrough)
 
     if (hasGap) {
       device?.onGapReported(nowMs)
@@ -205,50 +197,13 @@ export class RecipientDevices {
     mailbox.onPutEnded(outcome, this.#messages.newestNumber, nowMs, this.#options.random)
   }
 
-  onDeviceInput({ kind, device: id }: DeviceInput, nowMs: number): void {
+  onDeviceInput({ kind, device: id }: DeviceInput): void {
     const device = this.#devices.get(id)
 
-    switch (kind) {
-      case 'linkOpened':
-        this.#onLinkOpened(id, nowMs)
-        break
-      case 'linkClosed':
-        device?.link.onClosed()
-        break
-      case 'linkFailed':
-        device?.link.onSendFailed()
-        break
-      case 'resendNeeded':
-        device?.resendUnacknowledged()
-        break
-      case 'deviceDiscovered':
-        if (device === undefined) {
-          this.list.markStale()
-        }
-    }
-  }
-
-  #onLinkOpened(id: PeerId, nowMs: number): void {
-    const device = this.#devices.get(id)
-
-    // Each new link makes us send the backlog again. A peer could abuse that by claiming to be a
-    // new device, or by announcing a link that is already open, so both are rate-limited. Beyond
-    // the limit, the device gets what it has missed through its mailbox.
-    const isRateLimited = device === undefined || hasOpenLink(device)
-    const needsPermit = isRateLimited && this.#messages.hasContentToSend
-    if (needsPermit && !this.resendLimits.takeForLink(nowMs).ok) {
-      return
-    }
-
-    if (device !== undefined) {
-      device.link.onOpened()
-      return
-    }
-
-    // Our list lacks this device. The link must work even if the edge cannot be asked right now.
-    this.list.markStale()
-    if (this.#devices.size < TRACKED_DEVICES_MAX) {
-      this.#add(id).link.onOpened()
+    if (kind === 'resendNeeded') {
+      device?.mailbox.forgetStored()
+    } else if (device === undefined) {
+      this.list.markStale()
     }
   }
 
@@ -256,14 +211,12 @@ export class RecipientDevices {
    * Starts tracking a device. It is sent the messages that have reached no other device, and those
    * that were added since we last checked the list. Earlier ones count as acknowledged.
    */
-  #add(id: PeerId): DeviceProgress {
+  #add(id: PeerId): void {
     const { listedThrough } = this.list.record
     const acknowledgedThrough = Math.min(listedThrough, this.#messages.deliveredThrough)
     const record = { id, acknowledgedThrough, storedThrough: 0, repeatDateMs: undefined }
 
-    const device = new DeviceProgress(record)
-    this.#devices.set(id, device)
-    return device
+    this.#devices.set(id, new DeviceProgress(record))
   }
 
   /**
@@ -291,7 +244,7 @@ export class RecipientDevices {
     for (const key of retiredKeys) {
       const device = this.#devices.get(key.device)
       if (device !== undefined && mailedThrough(device) > key.confirmsThrough) {
-        device.resendUnacknowledged()
+        device.mailbox.forgetStored()
       }
     }
   }
@@ -300,10 +253,6 @@ export class RecipientDevices {
 /** Returns true if the recipient has had devices, but has none now. */
 export function isSignedOut({ devices, hadDevices }: Listing): boolean {
   return devices.length === 0 && hadDevices
-}
-
-function hasOpenLink({ link }: DeviceProgress): boolean {
-  return link.state !== 'closed'
 }
 
 /** Returns the last message that is in the device's mailbox, or on its way there. */

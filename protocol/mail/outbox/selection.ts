@@ -1,10 +1,9 @@
-// Chooses the messages that go to one of a recipient's devices in the next batch, whether that
-// batch takes a link or is put into the device's mailbox.
+// Chooses the messages that go to one of a recipient's devices in the next batch.
 //
 // Each chosen message names its *predecessors*: the earlier messages that the device still lacks.
 // The receiver holds the message back until those have arrived or expired.
 
-import { KIB, MIB } from '../../core/base/units.ts'
+import { KIB } from '../../core/base/units.ts'
 import type { Predecessor } from '../envelope-content.ts'
 import { MAIL_BATCH_ENVELOPES_MAX, MAIL_PREDECESSORS_MAX } from '../limits.ts'
 import { hasBeenDelivered, type OutboxMessage } from './types.ts'
@@ -16,7 +15,6 @@ export interface BatchLimits {
 }
 
 export const PUT_BATCH: BatchLimits = { messages: MAIL_BATCH_ENVELOPES_MAX, bytes: 128 * KIB }
-export const LINK_BATCH: BatchLimits = { messages: 128, bytes: MIB }
 /** A mailbox whose last put failed gets a single message, in case it fails again. */
 export const PROBE_BATCH: BatchLimits = { messages: 1, bytes: Infinity }
 

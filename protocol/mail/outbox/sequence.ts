@@ -1,6 +1,6 @@
 // Delivers one *sequence*, the numbered messages to one identity at one priority, to each of that
-// identity's devices. A device gets them over a *link* (a live connection) if it has one, and
-// otherwise by a *put*, a request that stores them in its mailbox. batch-sender.ts does both.
+// identity's devices. batch-sender.ts makes the *puts*, the requests that store them in a
+// device's mailbox.
 //
 // The edge gives us the *list* of those devices. If we suspect that our copy is wrong, it is
 // *stale*, and we make no puts until we have fetched it again.
@@ -16,7 +16,7 @@ import type { Priority } from '../../core/base/priority-queue.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../limits.ts'
-import { BatchSender, findUserId } from './batch-sender.ts'
+import { BatchSender } from './batch-sender.ts'
 import { noMailbox, signedOut } from './failures.ts'
 import { PendingMessages } from './pending-messages.ts'
 import { isSignedOut, RecipientDevices } from './recipient-devices.ts'
@@ -135,7 +135,7 @@ export class OutboxSequence {
   resendMailed(): void {
     for (const device of this.devices.all) {
       if (device.mailbox.storedThrough > device.acknowledgedThrough) {
-        device.resendUnacknowledged()
+        device.mailbox.forgetStored()
       }
     }
 
@@ -156,7 +156,7 @@ export class OutboxSequence {
         this.#onAckReceived(input, nowMs)
         break
       default:
-        this.devices.onDeviceInput(input, nowMs)
+        this.devices.onDeviceInput(input)
     }
 
     this.#save()
@@ -185,7 +185,7 @@ export class OutboxSequence {
   #onAckReceived(ack: AckReceived, nowMs: number): void {
     const confirmation = this.devices.onAckReceived(ack, nowMs)
     if (confirmation !== undefined) {
-      this.messages.acknowledge({ ...confirmation, ranges: ack.ranges, via: ack.via })
+      this.messages.acknowledge({ ...confirmation, ranges: ack.ranges })
     }
   }
 
@@ -258,7 +258,7 @@ export class OutboxSequence {
 
   #fetchList(): void {
     if (this.#context.tryToStartRequest(this)) {
-      const userId = findUserId(this.messages.queued)
+      const userId = this.messages.queued.find((message) => message.userId !== undefined)?.userId
       this.devices.list.onFetchStarted(this.messages.newestNumber)
       this.#context.emit({ kind: 'fetchDevices', sequenceId: this.id, to: this.to, userId })
     }

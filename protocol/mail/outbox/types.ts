@@ -1,7 +1,7 @@
 // The stored records, inputs and effects of the outbox machine.
 //
 // The messages to one identity at one priority form a *sequence*, in which they are numbered. They
-// reach each of that identity's devices over a *link* (a live connection), or by a *put*, which is
+// reach each of that identity's devices by a *put*, which is
 // a request that stores them in the device's mailbox.
 //
 // `to` is always the recipient's identity, and `device` one of its devices. Both have ids of the
@@ -13,7 +13,6 @@ import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
 import type { MessageHeader } from '../envelope-content.ts'
-import type { Path } from '../path.ts'
 import type { AckKey } from './ack-keys.ts'
 import type { DeviceListRecord } from './device-list.ts'
 
@@ -140,16 +139,11 @@ export interface PutEnded {
 export interface AckReceived extends Acknowledgement {
   readonly kind: 'ackReceived'
   readonly ackKey: string
-  readonly via: Path
 }
 
 /** News about one device, which concerns every sequence to its identity. */
 export interface DeviceInput {
   readonly kind:
-    | 'linkOpened'
-    | 'linkClosed'
-    /** A batch could not be sent on the device's link. */
-    | 'linkFailed'
     /** The device has written to us for the first time. */
     | 'deviceDiscovered'
     /** The device could not decrypt what we sent, or its mailbox was emptied. */
@@ -191,7 +185,6 @@ export interface Batch {
   readonly sequenceId: string
   /** If set, the edge refuses the put unless its list of devices still has this version. */
   readonly listVersion: string | undefined
-  readonly userId: string | undefined
   readonly headers: readonly MessageHeader[]
 }
 
@@ -209,11 +202,11 @@ type OutwardEffect =
       readonly to: PeerId
       readonly userId: string | undefined
     }
-  | { readonly kind: 'put' | 'sendByLink'; readonly batch: Batch }
+  | { readonly kind: 'put'; readonly batch: Batch }
   /** Read our own mailbox, and pass on the acknowledgements that are waiting in it. */
   | { readonly kind: 'fetchAcks' }
   /** The message is no longer queued, so the application's `send()` can resolve. */
-  | { readonly kind: 'resolveSend'; readonly id: string; readonly via: Path }
+  | { readonly kind: 'resolveSend'; readonly id: string }
   /** Tell the application what has become of the message. */
   | {
       readonly kind: 'receipt'

@@ -36,7 +36,6 @@ function createClient(identity: Identity) {
   const listener = {
     pathChanged: (link: PeerLink) => link.isReachable && resolve('linked'),
     dropped: resolve,
-    endpointLeft: ignore,
     linkEnded: ignore,
   }
 

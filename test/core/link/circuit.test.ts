@@ -12,7 +12,7 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 
 it('leaves an endpoint the rights for features that it had in its last room', () => {
   const parts = { identity: {}, failures: new Failures() } as ClientParts
-  const listener = { pathChanged() {}, endpointLeft() {}, linkEnded() {} }
+  const listener = { pathChanged() {}, linkEnded() {} }
   const links = new Links(parts, listener as unknown as LinksListener)
   onTestFinished(() => links.close())
 

@@ -1,11 +1,10 @@
 // Tests many or large messages at once: they share requests, each has its own outcome, and they
-// arrive once and in order, whether a mailbox or a link carries them.
+// arrive once and in order.
 
 import { expect, it } from 'vitest'
-import type { Receipt } from '../../../client/index.ts'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
 import { FakeResponse } from '../../sim/clients/http.ts'
-import { errorCode, MINUTE, SECOND, startTeam } from '../../sim/clients/team.ts'
+import { errorCode, SECOND, startTeam } from '../../sim/clients/team.ts'
 
 const numbers = (length: number) => Array.from({ length }, (_, at) => at)
 
@@ -73,34 +72,3 @@ it('mails a message that fits into a mailbox only after compression, in order wi
   await team.advance(10 * SECOND)
   expect(bob.messages).toEqual(messages)
 })
-
-it.for([
-  { limit: "the mailbox's rate limit for strangers", isContact: false, delayMs: 0 },
-  { limit: 'a slow network', isContact: true, delayMs: 100 },
-])(
-  'a steady sender returns to the link, in order, when its mail is held up by $limit',
-  async ({ isContact, delayMs }) => {
-    const { team, ada, bob } = await startPair({ isContact })
-    await ada.tab.run((waypost) => waypost.join('lobby'))
-    ada.tab.page.extraLatencyMs = delayMs
-    bob.tab.page.extraLatencyMs = 4 * delayMs
-
-    const messages = numbers(200)
-    const results: Receipt[] = []
-
-    for (const number of messages) {
-      ada.tab.start(async () => {
-        results[number] = await ada.channel.send(number, { to: bob.id })
-      }, number * 100)
-    }
-
-    bob.tab.start((waypost) => waypost.join('lobby'), 7 * SECOND)
-    await team.advance(MINUTE)
-
-    expect([results[0]?.via, results.at(-1)?.via]).toEqual(['mailbox', 'relay'])
-    expect(bob.messages).toEqual(messages)
-
-    const readIds = ada.receipts.filter(({ state }) => state === 'handled').map(({ id }) => id)
-    expect(readIds.sort()).toEqual(results.map(({ id }) => id).sort())
-  },
-)

@@ -1,13 +1,11 @@
-// Tests the delivery guarantees of mail when something goes wrong: races between a link and the
-// mailbox, wrong clocks, a tab that loses its lock without noticing, and an edge that refuses
+// Tests the delivery guarantees of mail when something goes wrong: a stalled link,
+// wrong clocks, a tab that loses its lock without noticing, and an edge that refuses
 // prekeys.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { PeerLink } from '../../../client/core/link/peer-link.ts'
-import { EnvelopeReader } from '../../../client/mail/envelope-reader.ts'
 import { Journal } from '../../../client/mail/journal.ts'
-import { MAIL_LINK_STALL_MS } from '../../../protocol/mail/limits.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
@@ -63,89 +61,20 @@ describe('mail and links', () => {
     return resolve
   }
 
-  it.for(['in the same run', 'before a reload'])(
-    'a message over a link does not overtake unread mail that was sent %s',
-    async (when) => {
-      const identity = anIdentity()
-      const bob = await open()
-      let alice = await open(identity)
-
-      // Bob's mailbox is slow: the test decides when its envelopes reach him.
-      const { promise: arrived, resolve: arrive } = Promise.withResolvers<void>()
-      const { read } = EnvelopeReader.prototype
-      vi.spyOn(EnvelopeReader.prototype, 'read').mockImplementation(function (
-        this: EnvelopeReader,
-        envelopes,
-      ) {
-        void arrived.then(() => read.call(this, envelopes))
-      })
-
-      expect((await alice.mail.send('first', { to: bob.id })).via).toBe('mailbox')
-
-      if (when === 'before a reload') {
-        await alice.waypost.close()
-        alice = await open(identity)
-      }
-
-      await meet(alice, bob)
-      expect((await alice.mail.send('second', { to: bob.id })).via).toBe('relay')
-      arrive()
-      await alice.mail.send('third', { to: bob.id })
-      await expect.poll(bob.messages).toEqual(['first', 'second', 'third'])
-    },
-  )
-
-  it("a message to a peer's new tab does not overtake a message that is queued on the link to its crashed tab", async () => {
-    const [alice, identity] = [await open(), anIdentity()]
-    const crashed = await openMailPeer(realEdge.url, identity)
-    await hasMailbox(crashed)
-    await meet(alice, crashed)
-    await alice.mail.send('greeting', { to: crashed.id })
-    await expect.poll(() => alice.receipts.at(-1)?.state).toBe('handled')
-
-    // The link to a crashed tab stays open for the grace period, but delivers nothing.
-    const dead = Promise.withResolvers<void>()
-    const { send } = PeerLink.prototype
-    const spy = vi.spyOn(PeerLink.prototype, 'send').mockImplementation(function (
-      this: PeerLink,
-      lane,
-      ...rest
-    ) {
-      if (lane !== 'service' || this.id !== crashed.id) {
-        return send.call(this, lane, ...rest)
-      }
-
-      dead.resolve()
-      return new Promise(() => {})
-    })
-
-    const first = alice.mail.send('first', { to: crashed.id })
-    await dead.promise
-    spy.mockRestore()
-    const restarted = await openMailPeer(realEdge.url, identity)
-    await meet(alice, restarted)
-    await Promise.all([first, alice.mail.send('second', { to: restarted.id })])
-    await expect.poll(restarted.messages).toEqual(['first', 'second'])
-  })
-
-  it('a message that a stalled link does not deliver goes to the mailbox, and arrives once', async () => {
+  it('a stalled link does not hold up mail to a connected peer', async () => {
     const [alice, bob] = [await open(), await open()]
     await meet(alice, bob)
-    await alice.mail.send('greeting', { to: bob.id })
-    const resume = stallLinks()
-    expect((await alice.mail.send('stalled', { to: bob.id })).via).toBe('mailbox')
-    resume()
-    await alice.mail.send('next', { to: bob.id })
-    await expect.poll(bob.messages).toEqual(['greeting', 'stalled', 'next'])
+    stallLinks()
+    expect((await alice.mail.send('hello', { to: bob.id })).via).toBe('mailbox')
+    await expect.poll(bob.messages).toEqual(['hello'])
   })
 
-  it('unhandled mail survives a restart even if it arrived over a link', async () => {
+  it('unhandled mail survives a restart', async () => {
     const [alice, identity] = [await open(), anIdentity()]
     const bob = await openMailPeer(realEdge.url, identity)
     bob.stopListening()
     await hasMailbox(bob)
-    await meet(alice, bob)
-    expect((await alice.mail.send('important', { to: bob.id })).via).toBe('relay')
+    await alice.mail.send('important', { to: bob.id })
     await expect.poll(() => bob.status()?.inbox).toBe(1)
     await bob.waypost.close()
     await expect.poll((await openMailPeer(realEdge.url, identity)).messages).toEqual(['important'])
@@ -188,7 +117,7 @@ describe('mail and links', () => {
     const resume = stallLinks()
     const sending = alice.mail.send('slowly', { to: carol.id })
     await expect.poll(() => alice.status()?.outbox).toBe(1)
-    await expect.poll(() => alice.status()?.outbox, { timeout: MAIL_LINK_STALL_MS * 4 }).toBe(0)
+    await expect.poll(() => alice.status()?.outbox, { timeout: 20_000 }).toBe(0)
     resume()
     expect((await sending).via).toBe('relay')
   })

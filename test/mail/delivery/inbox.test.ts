@@ -14,7 +14,7 @@ import { HELD_PARTS_MAX } from '../../../protocol/mail/inbox/held-parts.ts'
 import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
 import { SEQUENCES_PER_PEER_MAX } from '../../../protocol/mail/inbox/sequence-table.ts'
 import type { Arrival, InboxInput, InboxSequence } from '../../../protocol/mail/inbox/types.ts'
-import { MAIL_ACK_DELAY_MS, MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
+import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 
 const ADA = 'ada' as PeerId
 const MALLORY = 'mallory' as PeerId
@@ -41,7 +41,7 @@ function arrival(
   }
 
   const part = { header, index, count, bytes: new Uint8Array(1) }
-  return { from, device: from, accessKey: undefined, via: 'mailbox', part, isBlocked: false }
+  return { from, device: from, accessKey: undefined, storedAtMs: 0, part, isBlocked: false }
 }
 
 function countDeliveries(inbox: InboxMachine, arrivals: readonly Arrival[]): number {
@@ -127,38 +127,6 @@ it("does not let many peers' sequences push out the record of what another has d
   countDeliveries(inbox, [arrival(MALLORY, {})])
 
   expect(countDeliveries(inbox, [arrival(ADA, {})])).toBe(0)
-})
-
-it('mails few acknowledgements for what came over a link, but answers every envelope', () => {
-  const inbox = openInbox()
-  let nowMs = 0
-  let mailed = 0
-
-  function dispatch(input: InboxInput): void {
-    for (const effect of inbox.receive(input, nowMs)) {
-      if (effect.kind === 'sendAckByMail') {
-        mailed += 1
-        dispatch({ kind: 'ackConfirmed', from: MALLORY, ...effect.acknowledgement })
-        dispatch({ kind: 'ackAttemptEnded', from: MALLORY, ...effect.acknowledgement })
-      }
-    }
-  }
-
-  function sendOften(via: Arrival['via']): number {
-    mailed = 0
-
-    for (let round = 0; round < 100; round++) {
-      const repeated = { ...arrival(MALLORY, { sequenceId: String(round % 10) }), via }
-      dispatch({ kind: 'arrived', arrivals: [repeated] })
-      nowMs += MAIL_ACK_DELAY_MS
-      dispatch({ kind: 'wake' })
-    }
-
-    return mailed
-  }
-
-  expect(sendOften('relay')).toBeLessThan(10)
-  expect(sendOften('mailbox')).toBe(100)
 })
 
 it('refuses only the excess of unclaimed mail, from the sender with the most', () => {

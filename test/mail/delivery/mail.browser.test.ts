@@ -370,8 +370,8 @@ describe('mail for a peer with a link', () => {
       (id) => mailed.waypost.status().links.some(({ peer }) => peer === id),
       bob.id,
     )
-    expect((await sends(alice, bob.id, 'by link')).via).not.toBe('mailbox')
-    await expect.poll(() => textsOf(bob.page)).toEqual(['by link'])
+    expect((await sends(alice, bob.id, 'online')).via).toBe('mailbox')
+    await expect.poll(() => textsOf(bob.page)).toEqual(['online'])
 
     // A message is redelivered if the tab ends before the message has been removed from the inbox.
     const hasHandledAll = () =>
@@ -379,7 +379,6 @@ describe('mail for a peer with a link', () => {
     await hasHandledAll()
     await reloads(bob.page)
 
-    // Either the mailbox or the new link can bring this message first.
     await has(alice, undefined, bob.id)
     expect(await sends(alice, bob.id, 'to nobody')).toMatchObject({ via: 'mailbox' })
     await arrives(bob.page, 'crash')
@@ -392,21 +391,6 @@ describe('mail for a peer with a link', () => {
     await hears(tab, alice, bob.id, ['to a dead tab'])
   })
 
-  it('delivers messages that were lost on the direct link to a crashed peer before it delivers later messages', async () => {
-    const [alice, bob] = [await browser.page(), await withMailbox()]
-    await arrives(alice, 'direct')
-    await arrives(bob.page, 'direct')
-    await has(alice, 'direct', bob.id)
-    await browser.killPage(bob.page)
-
-    // The sender has not detected the crash yet, so these two messages go to the dead link. Later
-    // messages must not overtake them.
-    await begins(alice, bob.id, 'to a dead tab')
-    await begins(alice, bob.id, 'and another')
-    await has(alice, undefined, bob.id)
-    const tab = await browser.tabBeside(bob.page)
-    await hears(tab, alice, bob.id, ['to a dead tab', 'and another'])
-  })
 })
 
 describe('mail on a second device', () => {

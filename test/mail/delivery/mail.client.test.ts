@@ -228,15 +228,16 @@ describe('mail', () => {
     await expect.poll(third.messages).toEqual(['the next'])
   })
 
-  it('uses the link while the peer is online, and the mailbox after the peer has left', async () => {
+  it('uses the mailbox both while the peer is online and after it has left', async () => {
     const [alice, bob] = [await open('alice'), await open('bob')]
     await hasMailbox(bob)
     const name = newRoom()
     const [room] = await Promise.all([alice.waypost.join(name), bob.waypost.join(name)])
     await expect.poll(() => room.peers.length).toBe(1)
-    const first = await alice.mail.send('by link', { to: bob.id })
-    expect(bob.received).toEqual([{ message: 'by link', from: alice.id, ...first }])
-    expect(first.via).toBe('relay')
+    const first = await alice.mail.send('online', { to: bob.id })
+    expect(first.via).toBe('mailbox')
+    await expect.poll(() => bob.received).toEqual([{ message: 'online', from: alice.id, ...first }])
+    await expect.poll(() => bob.status()?.inbox).toBe(0)
     await bob.waypost.close()
     const second = await alice.mail.send('by mail', { to: bob.id })
     expect(second.via).toBe('mailbox')

@@ -213,7 +213,7 @@ it('lets only unsent mail follow a user to a new identity, in order', async () =
   expect([...ada.outcomes.values()]).toEqual([['expired'], HANDLED, HANDLED, HANDLED])
 })
 
-it('delivers over a direct link while the edge is down, and to the other device afterwards', async () => {
+it('waits while the edge is down, even with a direct link, and then reaches all devices', async () => {
   const team = await startTeam()
   const ada = await new Correspondent(team.device('ada')).open({ relayOnly: false })
   const bob = await new Correspondent(team.device('bob')).open({ relayOnly: false })
@@ -227,12 +227,13 @@ it('delivers over a direct link while the edge is down, and to the other device 
 
   ada.device.goOffline()
   bob.device.goOffline()
-  expect(await ada.send([1, 2])).toEqual(['direct', 'direct'])
-  await team.advance(5 * SECOND)
-  expect([bob.received, ...ada.outcomes.values()]).toEqual([[1, 2], HANDLED, HANDLED])
+  expect(await ada.send([1, 2], { timeoutMs: 5 * SECOND })).toEqual(['timeout', 'timeout'])
+  expect(bob.received).toEqual([])
 
   ada.device.goOnline()
+  bob.device.goOnline()
   await team.advance(MINUTE)
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([[1, 2], HANDLED, HANDLED])
   expect(phone.received).toEqual([1, 2])
 })
 

@@ -21,7 +21,6 @@ import type {
   OutboxMessage,
   SequenceRecord,
 } from '../../../protocol/mail/outbox/types.ts'
-import type { Path } from '../../../protocol/mail/path.ts'
 import { cases } from '../../support/cases.ts'
 
 const ADA = 'ada' as PeerId
@@ -195,15 +194,13 @@ class Conversation {
       const devices = [...this.receivers.keys()]
       const listing = { devices, version: '1', hadDevices: devices.length === 0 }
       answer({ kind: 'devicesFetched', sequenceId: effect.sequenceId, listing })
-    } else if (effect.kind === 'sendByLink') {
-      this.#transmit(effect.batch, 'direct')
     } else if (effect.kind === 'put' && !this.receivers.has(effect.batch.device)) {
       const { sequenceId, device } = effect.batch
       answer({ kind: 'putEnded', sequenceId, device, outcome: { kind: 'devicesChanged' } })
     } else if (effect.kind === 'put') {
       const { sequenceId, device, headers } = effect.batch
       const isAnswered = this.random() >= this.lossRate
-      this.#transmit(effect.batch, 'mailbox')
+      this.#transmit(effect.batch)
       answer({
         kind: 'putEnded',
         sequenceId,
@@ -215,12 +212,12 @@ class Conversation {
     }
   }
 
-  #transmit(batch: Batch, via: Path): void {
+  #transmit(batch: Batch): void {
     this.batches.push(batch)
     for (const header of this.isArriving ? batch.headers : []) {
       const part = { header, index: 0, count: 1, bytes: new Uint8Array(1) }
       const arrivals = [
-        { from: ADA, device: ADA, accessKey: undefined, via, part, isBlocked: false },
+        { from: ADA, device: ADA, accessKey: undefined, storedAtMs: 0, part, isBlocked: false },
       ]
       this.#unreliably(() => this.#toReceiver(batch.device, { kind: 'arrived', arrivals }))
     }
@@ -243,21 +240,17 @@ class Conversation {
       } else if (effect.kind === 'deliver') {
         receiver.received.push(effect.message.id)
         answers.push({ kind: 'finished', message: effect.message, status: receiver.outcome })
-      } else if (effect.kind === 'sendAckByMail') {
+      } else if (effect.kind === 'sendAck') {
         const { acknowledgement, sequence } = effect
         this.#unreliably(() =>
           this.toSender({
             kind: 'ackReceived',
             ...acknowledgement,
             ackKey: sequence.ackKey,
-            via: 'mailbox',
           }),
         )
 
-        answers.push(
-          { kind: 'ackConfirmed', from: ADA, ...acknowledgement },
-          { kind: 'ackAttemptEnded', from: ADA, ...acknowledgement },
-        )
+        answers.push({ kind: 'ackAttemptEnded', from: ADA, ...acknowledgement, isDone: true })
       }
     }
 
@@ -300,7 +293,7 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
         () => conversation.restartReceiver(device),
         () =>
           conversation.toSender({
-            kind: pick(['linkOpened', 'linkClosed', 'resendNeeded'] as const),
+            kind: pick(['deviceDiscovered', 'resendNeeded'] as const),
             to: BOB,
             device,
           }),
@@ -361,7 +354,6 @@ it('lets the keys that a removed device may know acknowledge only earlier mail',
   conversation.receivers.delete(PHONE)
   conversation.advance(12 * HOUR_MS)
   conversation.send('after')
-  conversation.toSender({ kind: 'linkOpened', to: BOB, device: LAPTOP })
 
   for (const { sequenceId, ackKey } of stolen) {
     const ranges = [{ through: Number.MAX_SAFE_INTEGER, status: 'delivered' }] as const
@@ -372,7 +364,6 @@ it('lets the keys that a removed device may know acknowledge only earlier mail',
       ranges,
       revision: 1,
       hasGap: false,
-      via: 'mailbox',
     })
   }
 
@@ -436,7 +427,6 @@ describe('a message that the phone refuses', () => {
     const conversation = new Conversation()
     const laptop = conversation.receivers.get(LAPTOP)!
     conversation.receivers.delete(LAPTOP)
-    conversation.toSender({ kind: 'linkOpened', to: BOB, device: PHONE })
     conversation.send('first')
     conversation.advance(10_000)
 
@@ -452,14 +442,13 @@ describe('a message that the phone refuses', () => {
 it('does not report `failed` if a device has got the message, and signs out without answering', () => {
   const conversation = new Conversation()
   conversation.receivers.delete(PHONE)
-  conversation.toSender({ kind: 'linkOpened', to: BOB, device: LAPTOP })
   conversation.send('first')
   conversation.advance(10_000)
 
   conversation.isArriving = false
+  conversation.lossRate = 1
   conversation.send('unanswered')
   conversation.receivers.clear()
-  conversation.toSender({ kind: 'linkClosed', to: BOB, device: LAPTOP })
   conversation.send('never sent')
   conversation.advance(MINUTE_MS)
 
@@ -484,10 +473,10 @@ function withBacklog() {
 function acknowledge(batch: Batch, fields: Partial<Acknowledgement>): OutboxInput {
   const { sequenceId, ackKey } = batch.headers[0]!
   const empty = { revision: 1, hasGap: false, ranges: [] }
-  return { kind: 'ackReceived', sequenceId, ackKey, via: 'mailbox', ...empty, ...fields }
+  return { kind: 'ackReceived', sequenceId, ackKey, ...empty, ...fields }
 }
 
-it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
+it.for(['gap', 'lost', 'new device'] as const)(
   'repeats a backlog only a few times for a recipient that keeps sending: %s',
   (claim) => {
     const conversation = withBacklog()
@@ -504,11 +493,10 @@ it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
         gap: acknowledge(first, { hasGap: true }),
         lost: { kind: 'resendNeeded', to: BOB, device: LAPTOP },
         'new device': { kind: 'deviceDiscovered', to: BOB, device: invented },
-        greeting: { kind: 'linkOpened', to: BOB, device: LAPTOP },
       } as const
 
       conversation.toSender(inputs[claim])
-      conversation.advance(claim === 'greeting' ? 10 : 6 * MINUTE_MS)
+      conversation.advance(6 * MINUTE_MS)
     }
 
     expect(conversation.batches.flatMap(({ headers }) => headers).length).toBeLessThan(2_000)

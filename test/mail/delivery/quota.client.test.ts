@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
-import { newRoom } from '../../support/clients.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
 
@@ -28,7 +27,7 @@ const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
 const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
-  'receipts that the edge refuses for lack of budget are sent over a link instead (%s)',
+  'receipts that the edge refuses for lack of budget are sent once it has some again (%s)',
   async (when) => {
     await restoreBudget()
     const [ada, offline] = [await open(`ada ${when}`), await open(`bob ${when}`)]
@@ -43,16 +42,17 @@ it.for(['in the same run', 'after a reload'])(
 
     if (when === 'after a reload') {
       await bob.waypost.close()
+    }
+
+    await restoreBudget()
+
+    if (when === 'after a reload') {
       bob = await open(`bob ${when}`)
     }
 
-    const name = newRoom()
-    const [room] = await Promise.all([ada.waypost.join(name), bob.waypost.join(name)])
-    await expect.poll(() => room.peers.length).toBe(1)
-    expect((await ada.mail.send('second', { to: bob.id })).via).toBe('relay')
-    expect(ada.receipts.slice(0, 2)).toEqual(
-      ['delivered', 'handled'].map((state) => ({ id, to: bob.id, state })),
-    )
+    await expect
+      .poll(() => ada.receipts, { timeout: 25_000 })
+      .toEqual(['delivered', 'handled'].map((state) => ({ id, to: bob.id, state })))
     expect(bob.status()?.outbox).toBe(0)
   },
 )

@@ -16,14 +16,14 @@ const DEADLINE_MS = 30_000
 const UNREACHABLE: Failure = { code: 'peer-unreachable', message: `${BOB} has no device` }
 const NO_STORAGE: Failure = { code: 'storage-failed', message: 'the disk is full' }
 
-let bob: { endpoint?: string; isEphemeral: boolean; lacksMailbox: boolean }
+let bob: { endpoint?: string; lacksMail: boolean; lacksMailbox: boolean }
 let machine: RoutingMachine<string>
 
 beforeEach(() => {
-  bob = { isEphemeral: false, lacksMailbox: false }
+  bob = { lacksMail: false, lacksMailbox: false }
   machine = new RoutingMachine({
     findEndpoint: () => bob.endpoint,
-    isEphemeral: () => bob.isEphemeral,
+    lacksMail: () => bob.lacksMail,
     lacksMailbox: () => bob.lacksMailbox,
   })
 })
@@ -64,11 +64,11 @@ describe('the route', () => {
     expect(send('b')).toEqual(['mail b'])
   })
 
-  it('is the link for a single tab, and for a peer without a persistent identity', () => {
+  it('is the link for a single tab, and for a peer that does not run mail', () => {
     begin('a')
     expect(route('a', 'tab')).toEqual(['sendByLink a'])
 
-    Object.assign(bob, { endpoint: 'tab', isEphemeral: true })
+    Object.assign(bob, { endpoint: 'tab', lacksMail: true })
     expect(send('b')).toEqual(['sendByLink b'])
   })
 
@@ -92,17 +92,17 @@ describe('the route', () => {
     expect(send('c')).toEqual(['mail c'])
   })
 
-  it('changes to the link when the peer turns out to be ephemeral', () => {
+  it('changes to the link when the peer turns out not to run mail', () => {
     send('a')
-    expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([])
+    expect(dispatch({ kind: 'peerLacksMail', peer: BOB })).toEqual([])
 
     // The claim of one endpoint says nothing about another, which may be a removed device.
     bob.endpoint = 'tab'
-    expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([])
+    expect(dispatch({ kind: 'peerLacksMail', peer: BOB })).toEqual([])
 
-    bob.isEphemeral = true
-    expect(dispatch({ kind: 'peerIsEphemeral', peer: 'cy' as PeerId })).toEqual([])
-    expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([
+    bob.lacksMail = true
+    expect(dispatch({ kind: 'peerLacksMail', peer: 'cy' as PeerId })).toEqual([])
+    expect(dispatch({ kind: 'peerLacksMail', peer: BOB })).toEqual([
       'cancelMail a',
       'sendByLink a',
     ])

@@ -6,7 +6,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { identitiesIn } from '../../../client/core/identity/identity-manager.ts'
-import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { MAILBOX_FREE_DRAWS } from '../../../protocol/mail/mailbox/limits.ts'
 import { codeOf, newRoom } from '../../support/clients.ts'
@@ -104,88 +103,20 @@ it('the full mailbox of an abandoned device does not block mail to the other dev
   await expect.poll(() => desk.messages().at(-1)).toBe('hello')
 })
 
-it('a message reaches each device once, over the link to one and through the mailbox of another', async () => {
-  const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
-  await link(alice, phone)
-  expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('relay')
-  await expect.poll(() => desk.received).toMatchObject([{ message: 'by link', via: 'mailbox' }])
-  await (await open('carol')).mail.send('the last', { to: phone.id })
+it('no listener runs after close(), and the remaining messages arrive after reopening', async () => {
+  const [alice, phone] = [await open('alice'), await open('phone')]
+  phone.stopListening()
+  await Promise.all(['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id })))
+  await expect.poll(() => phone.status()?.inbox).toBe(3)
 
-  for (const device of [phone, desk]) {
-    await expect.poll(device.messages).toEqual(['by link', 'the last'])
-  }
-})
+  const closed = Promise.withResolvers<void>()
+  phone.listen()
+  phone.mail.on('message', () => closed.resolve(phone.waypost.close()))
 
-it('a reply by mail needs no proof of work if the recipient has written over a link, whichever tabs the link connected', async () => {
-  const [leader, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
-  const [alice, deskTab] = [await openTab('alice'), await openTab('desk')]
-  for (const [from, to] of [
-    [phone, leader],
-    [deskTab, alice],
-  ] as const) {
-    await link(from, to)
-    expect((await from.mail.send('hi', { to: to.id })).via).toBe('relay')
-  }
-
-  await expect.poll(() => leader.received.length).toBe(2)
-  await Promise.all([alice.waypost.close(), leader.waypost.close()])
-  const reloaded = await open('alice')
-  const put = vi.spyOn(MailboxApi.prototype, 'put')
-  onTestFinished(() => put.mockRestore())
-  await reloaded.mail.send('answer', { to: phone.id })
-
-  for (const device of [phone, desk]) {
-    await expect.poll(device.messages).toEqual(['answer'])
-  }
-
-  const answers = put.mock.calls.filter(([, [first]]) => first?.priority === 'normal')
-  expect(answers.map(([, [first]]) => first?.proof.kind)).toEqual(['access', 'access'])
-})
-
-it.for(['mailbox', 'link'])(
-  'no listener runs after close(), and the remaining messages arrive after reopening (via %s)',
-  async (path) => {
-    const [alice, phone] = [await open('alice'), await open('phone')]
-    if (path === 'link') {
-      await link(alice, phone)
-    }
-
-    const send = () =>
-      Promise.all(['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id })))
-    phone.stopListening()
-
-    if (path === 'mailbox') {
-      await send()
-      await expect.poll(() => phone.status()?.inbox).toBe(3)
-    }
-
-    const closed = Promise.withResolvers<void>()
-    phone.listen()
-    phone.mail.on('message', () => closed.resolve(phone.waypost.close()))
-
-    if (path === 'link') {
-      await send()
-    }
-
-    await closed.promise
-    expect(phone.messages()).toEqual(['a'])
-    const again = await open('phone')
-    await expect.poll(() => again.messages().slice(-2)).toEqual(['b', 'c'])
-  },
-)
-
-it('each device gets messages in order even if the link to one of the devices closes midway', async () => {
-  const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
-  await link(alice, phone)
-  const room = await link(alice, desk)
-  const first = ['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id }))
-  await first[0]
-  await room.close()
-  await Promise.all([...first, alice.mail.send('d', { to: phone.id })])
-
-  for (const device of [phone, desk]) {
-    await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
-  }
+  await closed.promise
+  expect(phone.messages()).toEqual(['a'])
+  const again = await open('phone')
+  await expect.poll(() => again.messages().slice(-2)).toEqual(['b', 'c'])
 })
 
 it('a fifth device replaces the first, which gets mail again after it reconnects', {
@@ -218,11 +149,11 @@ it('a message is removed from the inbox once it is handled by a tab that does no
   await expect.poll(() => first.status()?.inbox).toBe(0)
 })
 
-it('a message over a link reaches all tabs, unless it is addressed to a specific tab', async () => {
+it('a message to a connected peer reaches all tabs, unless it is addressed to a specific tab', async () => {
   const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
   const room = await link(alice, second)
   await alice.mail.send('to the tab', { to: room.peers[0] ?? '' })
-  expect((await alice.mail.send('to the id', { to: first.id })).via).toBe('relay')
+  expect((await alice.mail.send('to the id', { to: first.id })).via).toBe('mailbox')
   await expect.poll(second.messages).toEqual(['to the tab', 'to the id'])
   await expect.poll(first.messages).toEqual(['to the id'])
 })

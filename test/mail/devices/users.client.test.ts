@@ -1,4 +1,4 @@
-// Tests mail between logged-in users, and that it behaves the same over a link, through a mailbox,
+// Tests mail between logged-in users, and that it behaves the same with and without a shared room,
 // in another tab and on another device.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -6,7 +6,6 @@ import { getFeatureHost } from '../../../client/core/index.ts'
 import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../../client/index.ts'
 import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
 import { openWithSealingKey } from '../../../client/mail/next-login.ts'
-import { TabLinks } from '../../../client/mail/tab-links.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -78,13 +77,14 @@ function breakDirectory(): () => void {
   return () => spy.mockRestore()
 }
 
-it.for(['relay', 'mailbox'])(
-  'a message via %s has the same details in each tab, and each receipt comes once',
-  async (via) => {
+it.for(['with', 'without'])(
+  'a message %s a shared room has the same details in each tab, and each receipt comes once',
+  async (room) => {
+    const via = 'mailbox'
     const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const second = await openTab(bob.user.userId)
 
-    if (via === 'relay') {
+    if (room === 'with') {
       await meet(ada, bob, second)
     }
 
@@ -117,8 +117,8 @@ it.for(['relay', 'mailbox'])(
 
 it('an offline reply is queued for a user whose message came through a room', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
-  await meet(ada, bob)
-  expect((await ada.dm.send('Hi', { to: bob.user })).via).toBe('relay')
+  const [room] = await meet(ada, bob)
+  expect((await ada.dm.send('Hi', { to: room!.peers[0]! })).via).toBe('relay')
   await expect
     .poll(() => getFeatureHost(bob.waypost, 'users').storage.list('pins/'))
     .toHaveLength(1)
@@ -200,7 +200,6 @@ it('all devices of both users see a conversation, and receipts reach the device 
   const [laptop, bob] = await Promise.all([open(adaId), open(bobId)])
   const [phone, tablet, tab] = await Promise.all([open(adaId, 2), open(bobId, 2), openTab(adaId)])
   await tablet.waypost.close()
-  await meet(phone, bob) // Bob's only link leads to the device that does not send.
   const texts = ['one', 'two', 'three']
   const sent = await Promise.all(
     texts.map((text) => laptop.dm.send(text, { to: bob.user, copyToSelf: true })),
@@ -454,31 +453,6 @@ describe('when the directory fails', () => {
     await Promise.all([first, second])
     expect(overheard).toEqual([])
     await expect.poll(bob.texts).toEqual(['first', 'second'])
-  })
-
-  it('mail does not go to a peer that is slow to say that it has no device', async () => {
-    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
-    const guest = await openClient(edge.url, withAccess(bob.user))
-    const overheard: unknown[] = []
-    guest.channel('dm').on('message', (text) => void overheard.push(text))
-
-    const greetings = vi.spyOn(TabLinks.prototype, 'send').mockImplementation(() => {})
-    const answers = vi.spyOn(TabLinks.prototype, 'markEphemeral')
-    const repair = breakDirectory()
-    await meet(ada, { waypost: guest })
-    const sent = ada.dm.send('Hi', { to: bob.user })
-    await expect.poll(() => reportOf(ada.waypost).mail?.outbox, { timeout: 10_000 }).toBe(1)
-
-    const links = greetings.mock.contexts[0] as TabLinks
-    const [endpoint, greeting] = greetings.mock.calls[0]!
-    greetings.mockRestore()
-    links.send(endpoint, greeting)
-    await expect.poll(() => answers.mock.calls.length).toBe(1)
-
-    repair()
-    await sent
-    expect(overheard).toEqual([])
-    await expect.poll(bob.texts).toEqual(['Hi'])
   })
 
   it('mail from a new sender waits in order, also across a reload, while other mail passes', async () => {

@@ -216,7 +216,9 @@ class Conversations {
   async #say(from: Person, to: Person, what: string): Promise<void> {
     const beganMs = performance.now()
     try {
-      const { via } = await from.waypost.channel('chat').send(what, { to: to.waypost.id })
+      // A message to one tab takes the link, whereas one to a peer's id is mailed.
+      const tab = from.room.peers.find(({ id }) => id === to.waypost.id)
+      const { via } = await from.waypost.channel('chat').send(what, { to: tab ?? to.waypost.id })
       this.#sent.push({ to, name: `${from.waypost.id} ${what}` })
 
       if (via === 'mailbox') {

@@ -1,0 +1,121 @@
+// Finds out which of the connected tabs of peers do not run mail, so that messages to them can take
+// the link. We ask each tab once, before our first message to its peer. open.ts gives the answer.
+//
+// A removed device still has its user's key, and could claim to lack mail in order to get that
+// user's messages. Where users log in, the leader must therefore confirm such a claim.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { PROBE } from '../../protocol/mail/probe.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
+import type { PeerTab, ToLeader } from './tab-messages.ts'
+
+/** How long messages wait for a tab's answer, before they go to the outbox. */
+const ANSWER_WAIT_MS = 2_000
+
+interface Probe {
+  readonly tab: PeerTab
+  state: 'asked' | 'hasMail' | 'claimsNoMail' | 'lacksMail'
+  readonly decided: PromiseWithResolvers<void>
+  readonly decidedOrTimeout: Promise<void>
+}
+
+interface ProbeListener {
+  toLeader(message: ToLeader): void
+  onLacksMail(peer: PeerId): void
+}
+
+export class PeerProbes {
+  readonly #host: FeatureHost
+  readonly #listener: ProbeListener
+  readonly #probes = new BoundedMap<string, Probe>(MAIL_PEERS_MAX)
+
+  constructor(host: FeatureHost, listener: ProbeListener) {
+    this.#host = host
+    this.#listener = listener
+
+    host.peers.onAbsent((from) => this.#onAbsent(from))
+    host.peers.onMessage((from, bytes) => {
+      const probe = this.#find(from)
+      if (probe?.state === 'asked' && t.tryDecode(PROBE, bytes) === 'answer') {
+        probe.state = 'hasMail'
+        probe.decided.resolve()
+      }
+    })
+  }
+
+  /** Resolves when we know whether the endpoint runs mail, or it has had enough time to say so. */
+  ask(endpoint: Endpoint): Promise<void> {
+    return (this.#find(endpoint) ?? this.#start(endpoint)).decidedOrTimeout
+  }
+
+  lacksMail(endpoint: Endpoint): boolean {
+    return this.#find(endpoint)?.state === 'lacksMail'
+  }
+
+  /** Accepts a tab's claim that it does not run mail. */
+  confirm(tab: PeerTab): void {
+    const probe = this.#probes.get(tabKey(tab))
+    if (probe?.state === 'claimsNoMail') {
+      probe.state = 'lacksMail'
+      probe.decided.resolve()
+      this.#listener.onLacksMail(tab.peer)
+    }
+  }
+
+  reportToNewLeader(): void {
+    for (const { tab, state } of this.#probes.values()) {
+      if (state === 'claimsNoMail') {
+        this.#listener.toLeader({ kind: 'checkNoMailClaim', tab })
+      }
+    }
+  }
+
+  #start(endpoint: Endpoint): Probe {
+    const tab = describeTab(endpoint)
+    const decided = Promise.withResolvers<void>()
+    const decidedOrTimeout = withDeadline(decided.promise, ANSWER_WAIT_MS, () => {})
+    const probe: Probe = { tab, state: 'asked', decided, decidedOrTimeout }
+    this.#probes.set(tabKey(tab), probe)
+
+    // If the link fails, the waiting messages are mailed, and the next one asks again.
+    const options = { priority: 'critical', mayHandshake: true, wantsAbsenceNotice: true } as const
+    this.#host.peers.send(endpoint, t.encode(PROBE, 'question'), options).catch(() => {
+      this.#probes.delete(tabKey(tab))
+      decided.resolve()
+    })
+
+    return probe
+  }
+
+  #onAbsent(from: Endpoint): void {
+    const probe = this.#find(from)
+    if (probe?.state !== 'asked') {
+      return
+    }
+
+    probe.state = 'claimsNoMail'
+
+    if (this.#host.edge.checksAccess) {
+      this.#listener.toLeader({ kind: 'checkNoMailClaim', tab: probe.tab })
+    } else {
+      this.confirm(probe.tab)
+    }
+  }
+
+  #find(endpoint: Endpoint): Probe | undefined {
+    return this.#probes.get(tabKey(describeTab(endpoint)))
+  }
+}
+
+function describeTab({ id, connectionId, access }: Endpoint): PeerTab {
+  return { peer: id, connectionId, userId: access?.userId }
+}
+
+/** A tab that comes back with another login is asked and checked again. */
+function tabKey({ peer, connectionId, userId }: PeerTab): string {
+  return JSON.stringify([peer, connectionId, userId])
+}
