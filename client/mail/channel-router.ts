@@ -8,14 +8,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
-import {
-  checkDuration,
-  type FeatureHost,
-  nowMs,
-  type To,
-  type Via,
-  within,
-} from '../core/index.ts'
+import { checkDuration, type FeatureHost, nowMs, type To, type Via, within } from '../core/index.ts'
 import {
   describeRecipient,
   distinctRecipients,

@@ -1,8 +1,8 @@
 // Finds the peer that a message to a user should go to. We ask the directory of users. If that
 // refuses, we look in the rooms that we share with the user.
 //
-// If the directory does not answer in time, the message is stored under the user's id alone. The one tab
-// of this device that sends stored mail then repeats the lookup.
+// If the directory does not answer in time, the message is stored under the user's id alone. The
+// one tab of this device that sends stored mail then repeats the lookup.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'

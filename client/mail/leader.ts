@@ -36,7 +36,13 @@ import {
   type StoredUnaddressed,
   UNADDRESSED,
 } from './storage.ts'
-import type { FromLeader, OutgoingMail, PeerTab, ToLeader, UnaddressedMail } from './tab-messages.ts'
+import type {
+  FromLeader,
+  OutgoingMail,
+  PeerTab,
+  ToLeader,
+  UnaddressedMail,
+} from './tab-messages.ts'
 import { Unaddressed } from './unaddressed.ts'
 import type { UserLookups } from './user-lookups.ts'
 

@@ -9,7 +9,11 @@ import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
-import { decodeMessage, isForAllEndpoints, readSentAtMs } from '../../protocol/core/channels/messages.ts'
+import {
+  decodeMessage,
+  isForAllEndpoints,
+  readSentAtMs,
+} from '../../protocol/core/channels/messages.ts'
 import {
   parseAttemptInfo,
   parseIceServers,

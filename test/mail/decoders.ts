@@ -4,10 +4,7 @@
 import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  OWN_COPY,
-  tryDecodeContent,
-} from '../../protocol/mail/envelope-content.ts'
+import { OWN_COPY, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'

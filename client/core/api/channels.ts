@@ -190,8 +190,8 @@ export interface ChannelEvents<Message, Reply, From> {
   /** A peer offers a file. */
   file(file: IncomingFile, info: { readonly from: From }): void
   /**
-   * Reports the progress of a message on `waypost.channel()`: `delivered`
-   * and then, if it was mailed, `handled`, or else `failed` or `expired`. Each state is reported once, and only after
+   * Reports the progress of a message on `waypost.channel()`: `delivered` and then, if it was
+   * mailed, `handled`, or else `failed` or `expired`. Each state is reported once, and only after
    * `send()` has settled. Receipts require a persistent identity, and are stored until a listener
    * in any tab has had them.
    */

@@ -235,11 +235,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     return { kind: 'wait', untilDateMs: Math.min(allExpiredDateMs, dropDateMs) }
   }
 
-  #accept(
-    sequence: InboxSequence,
-    { from, part }: HeldPart,
-    assembled: AssembledMessage,
-  ): void {
+  #accept(sequence: InboxSequence, { from, part }: HeldPart, assembled: AssembledMessage): void {
     const { id, number, priority } = part.header
 
     // For the sender, a message is delivered once this device has stored it.

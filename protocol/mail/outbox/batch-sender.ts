@@ -1,6 +1,6 @@
-// Sends the messages of one sequence (sequence.ts) to the recipient's devices, in batches. Each batch
-// is one *put*, a request that stores it in a device's mailbox. We make no puts while our list of the devices is *stale*, which
-// means that we suspect it to be wrong.
+// Sends the messages of one sequence (sequence.ts) to the recipient's devices, in batches. Each
+// batch is one *put*, a request that stores it in a device's mailbox. We make no puts while our
+// list of the devices is *stale*, which means that we suspect it to be wrong.
 //
 // A name that ends in `Through` is the number of the last message that it covers.
 

@@ -51,7 +51,9 @@ export class DeviceProgress {
     return messageNumber > this.reachedThrough && !this.mailbox.isFailing
   }
 
-  /** Returns true if the mailbox has refused the message, and cannot have it from an earlier put. */
+  /**
+   * Returns true if the mailbox has refused the message, and cannot have it from an earlier put.
+   */
   isUndeliverable(messageNumber: number): boolean {
     const refusedThrough = this.mailbox.refusal?.refusedThrough ?? 0
     const isRefused = messageNumber > this.reachedThrough && messageNumber <= refusedThrough

@@ -143,8 +143,7 @@ export interface AckReceived extends Acknowledgement {
 
 /** News about one device, which concerns every sequence to its identity. */
 export interface DeviceInput {
-  readonly kind:
-    /** The device has written to us for the first time. */
+  readonly kind: /** The device has written to us for the first time. */
     | 'deviceDiscovered'
     /** The device could not decrypt what we sent, or its mailbox was emptied. */
     | 'resendNeeded'

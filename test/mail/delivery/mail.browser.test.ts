@@ -390,7 +390,6 @@ describe('mail for a peer with a link', () => {
     const tab = await browser.tabBeside(bob.page)
     await hears(tab, alice, bob.id, ['to a dead tab'])
   })
-
 })
 
 describe('mail on a second device', () => {

@@ -102,10 +102,7 @@ describe('the route', () => {
 
     bob.lacksMail = true
     expect(dispatch({ kind: 'peerLacksMail', peer: 'cy' as PeerId })).toEqual([])
-    expect(dispatch({ kind: 'peerLacksMail', peer: BOB })).toEqual([
-      'cancelMail a',
-      'sendByLink a',
-    ])
+    expect(dispatch({ kind: 'peerLacksMail', peer: BOB })).toEqual(['cancelMail a', 'sendByLink a'])
     expect(dispatch({ kind: 'outboxRejected', id: 'a', failure: NO_STORAGE })).toEqual([])
   })
 
