@@ -49,15 +49,6 @@ function* lostMail(timeline: Timeline) {
   const clients = [...timeline.clients.values()]
   for (const call of timeline.successes('mail')) {
     const recipients = clients.filter(({ identity }) => identity === call.to)
-    const endsSoon = (client: ClientName, ms: number) =>
-      timeline.endMsOf(client) > call.atMs && timeline.endMsOf(client) < call.outcome.atMs + ms
-    const isByLink = call.outcome.via !== 'mailbox'
-
-    // A link's acknowledgement can come before the other devices' mailboxes have their copies,
-    // which then wait in the sender's outbox.
-    if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) {
-      continue
-    }
 
     for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device)) {
       if (!tabs.some(({ client }) => hasReached(call, client))) {
@@ -97,7 +88,7 @@ function* lostCopy(timeline: Timeline) {
 const receiptsByMessage = (timeline: Timeline) =>
   Map.groupBy(timeline.all('receipt'), ({ client, id }) => `${client} ${id}`)
 
-/** A sender that is still running must learn that its mail was handled, on every path. */
+/** A sender that is still running must learn that its mail was handled. */
 function* lostReceipt(timeline: Timeline) {
   const receipts = receiptsByMessage(timeline)
   for (const call of timeline.successes('mail')) {

@@ -16,8 +16,8 @@ const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
 const CLOCK_OFFSETS_MS = [10, -10, 24 * 60, -24 * 60, 0].map((minutes) => minutes * 60_000)
 
 /**
- * Returns five actors. Two use only the relay, two have a direct link, and one joins no room, so it
- * gets all mail through its mailbox.
+ * Returns five actors. Two use only the relay, two have a direct link, and one joins no room, and
+ * uses only mail.
  */
 function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {
   return [

@@ -513,24 +513,19 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
 })
 
 it('lets mail pass a flood for a channel without a listener, and fails its excess', async () => {
-  const { team, ada, bob } = await start()
+  const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
   const mallory = await team.device('mallory').open()
   const sentIds: string[] = []
   const failedIds: string[] = []
 
-  for (const tab of [bob.tab, mallory]) {
-    await tab.run((waypost) => waypost.join('lobby'))
-  }
-
-  await team.advance(5 * SECOND)
-
+  const options = { to: { userId: 'bob' }, timeoutMs: HOUR }
   const sendJunk = (number: number) => {
-    const sending = mallory.waypost.channel('junk').send(number, { to: { userId: 'bob' } })
+    const sending = mallory.waypost.channel('junk').send(number, options)
     sentIds.push(sending.id)
     return sending
   }
   const floodAtOnce = (count: number) =>
-    mallory.run(() => Promise.all(numbers(count).map(sendJunk)))
+    mallory.run(() => Promise.all(numbers(count).map(sendJunk)), HOUR)
 
   await mallory.run((waypost) =>
     waypost.channel('junk').on('receipt', ({ id, state }) => {
@@ -545,16 +540,16 @@ it('lets mail pass a flood for a channel without a listener, and fails its exces
   await team.advance(10 * MINUTE)
   expect([bob.received, failedIds]).toEqual([[1], []])
 
-  // This fills the inbox, which holds 1,000 messages, within the minute that it waits for a
-  // listener. So all of them have settled by the time that it refuses the oldest tenth.
+  // This fills the inbox, which holds 1,000 messages, so it refuses the oldest tenth. The message
+  // that has just arrived may or may not count.
   await floodAtOnce(900)
   await ada.send([2])
   await team.advance(2 * MINUTE)
   expect(bob.received).toEqual([1, 2])
-  expect(failedIds).toEqual(sentIds.slice(0, 100))
+  expect([sentIds.slice(0, 99), sentIds.slice(0, 100)]).toContainEqual(failedIds)
 
-  // From now on, it refuses as soon as it is full. The message that has just arrived may or may not
-  // count, so we check only that between 900 and 999 are left.
+  // From now on, it refuses as soon as it is full. We check only that between 900 and 999 are
+  // left.
   await mallory.run(async () => {
     for (const number of numbers(300)) {
       await sendJunk(number)

@@ -173,6 +173,10 @@ class Conversation {
     throw new Error('the machines never come to rest')
   }
 
+  get #listVersion(): string {
+    return [...this.receivers.keys()].join()
+  }
+
   #perform(effect: OutboxEffect): void {
     const outbox = this.#outbox
     const answer = (input: OutboxInput) =>
@@ -192,9 +196,9 @@ class Conversation {
       answer({ kind: 'acksFetched', isComplete: true })
     } else if (effect.kind === 'fetchDevices') {
       const devices = [...this.receivers.keys()]
-      const listing = { devices, version: '1', hadDevices: devices.length === 0 }
+      const listing = { devices, version: this.#listVersion, hadDevices: devices.length === 0 }
       answer({ kind: 'devicesFetched', sequenceId: effect.sequenceId, listing })
-    } else if (effect.kind === 'put' && !this.receivers.has(effect.batch.device)) {
+    } else if (effect.kind === 'put' && effect.batch.listVersion !== this.#listVersion) {
       const { sequenceId, device } = effect.batch
       answer({ kind: 'putEnded', sequenceId, device, outcome: { kind: 'devicesChanged' } })
     } else if (effect.kind === 'put') {
@@ -526,7 +530,7 @@ it("confirms a message whose put was in flight when another device's removal was
 
   conversation.receivers.delete(LAPTOP)
   conversation.send('second')
-  const listing = { devices: [PHONE], version: '2', hadDevices: true }
+  const listing = { devices: [PHONE], version: PHONE, hadDevices: true }
   conversation.toSender({ kind: 'devicesFetched', sequenceId, listing })
   conversation.advance(HOUR_MS)
 

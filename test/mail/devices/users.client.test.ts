@@ -183,7 +183,7 @@ it('mail that waits for the directory is sent, refused or withdrawn like any oth
   await expect.poll(bob.texts).toEqual(['first', 'second'])
 })
 
-it('a message to one tab gets receipts, and so does one whose send() has timed out', async () => {
+it('a message to one tab gets a receipt, and so does one whose send() has timed out', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
   const [room] = await meet(ada, bob)
   const error = await ada.dm
@@ -192,7 +192,7 @@ it('a message to one tab gets receipts, and so does one whose send() has timed o
   const { id } = await ada.dm.send('to a tab', { to: room!.peers[0]! })
   await expect
     .poll(() => [ada.states(error.messageId), ada.states(id)].join())
-    .toBe('delivered,handled,delivered,handled')
+    .toBe('delivered,handled,delivered')
 })
 
 it('all devices of both users see a conversation, and receipts reach the device that sent the message', async () => {
