@@ -1,7 +1,6 @@
 // Opens the feature `mail`. `connect()` waits for this module, but not for the much larger mail.ts.
 
-import * as t from '../../protocol/core/base/codec.ts'
-import { PROBE } from '../../protocol/mail/probe.ts'
+import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { type FeatureHost, getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
 import { extendCore, getEdges, type RouterPort } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
@@ -59,13 +58,13 @@ function answerProbes({ peers, report }: FeatureHost): void {
   peers.revealToBlockedPeers()
 
   peers.onMessage((from, bytes) => {
-    const probe = t.tryDecode(PROBE, bytes)
+    const probe = tryDecodeProbe(bytes)
     if (probe === undefined) {
       report.dropped('malformed')
     } else if (probe === 'question') {
       // A peer that gets no answer uses our mailbox anyway, so a failure loses nothing.
       const options = { priority: 'critical', mayHandshake: true } as const
-      peers.send(from, t.encode(PROBE, 'answer'), options).catch(() => {})
+      peers.send(from, encodeProbe('answer'), options).catch(() => {})
     }
   })
 }

@@ -5,11 +5,10 @@
 // user's messages. Where users log in, the leader must therefore confirm such a claim.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import * as t from '../../protocol/core/base/codec.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
-import { PROBE } from '../../protocol/mail/probe.ts'
+import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
 import type { PeerTab, ToLeader } from './tab-messages.ts'
 
@@ -40,7 +39,7 @@ export class PeerProbes {
     host.peers.onAbsent((from) => this.#onAbsent(from))
     host.peers.onMessage((from, bytes) => {
       const probe = this.#find(from)
-      if (probe?.state === 'asked' && t.tryDecode(PROBE, bytes) === 'answer') {
+      if (probe?.state === 'asked' && tryDecodeProbe(bytes) === 'answer') {
         probe.state = 'hasMail'
         probe.decided.resolve()
       }
@@ -83,7 +82,7 @@ export class PeerProbes {
 
     // If the link fails, the waiting messages are mailed, and the next one asks again.
     const options = { priority: 'critical', mayHandshake: true, wantsAbsenceNotice: true } as const
-    this.#host.peers.send(endpoint, t.encode(PROBE, 'question'), options).catch(() => {
+    this.#host.peers.send(endpoint, encodeProbe('question'), options).catch(() => {
       this.#probes.delete(tabKey(tab))
       decided.resolve()
     })

@@ -3,4 +3,7 @@
 
 import * as t from '../core/base/codec.ts'
 
-export const PROBE = t.oneOf('question', 'answer')
+const PROBE = t.oneOf('question', 'answer')
+
+export const encodeProbe = (probe: t.Infer<typeof PROBE>) => t.encode(PROBE, probe)
+export const tryDecodeProbe = (bytes: Uint8Array) => t.tryDecode(PROBE, bytes)

@@ -8,7 +8,7 @@ import { OWN_COPY, tryDecodeContent } from '../../protocol/mail/envelope-content
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
-import { PROBE } from '../../protocol/mail/probe.ts'
+import { tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/put-request.ts'
 import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
 
@@ -25,7 +25,7 @@ export const decoders: Decoders = {
     ownCopy: ofCodec(OWN_COPY),
   },
   'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
-  'protocol/mail/probe.ts': { probe: ofCodec(PROBE) },
+  'protocol/mail/probe.ts': { tryDecodeProbe },
   'protocol/mail/frames.ts': { tryDecodeMail },
   'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },
   'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR_CODEC) },
