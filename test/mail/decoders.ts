@@ -4,14 +4,11 @@
 import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  OWN_COPY,
-  tryDecodeContent,
-  tryDecodeLinkFrame,
-} from '../../protocol/mail/envelope-content.ts'
+import { OWN_COPY, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
+import { tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/put-request.ts'
 import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
 
@@ -25,10 +22,10 @@ export const decoders: Decoders = {
   'protocol/mail/crypto/prekey-publication.ts': { readHead, splitPublication },
   'protocol/mail/envelope-content.ts': {
     tryDecodeContent,
-    tryDecodeLinkFrame,
     ownCopy: ofCodec(OWN_COPY),
   },
   'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
+  'protocol/mail/probe.ts': { tryDecodeProbe },
   'protocol/mail/frames.ts': { tryDecodeMail },
   'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },
   'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR_CODEC) },
