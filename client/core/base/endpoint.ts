@@ -19,6 +19,11 @@ export interface Endpoint {
   readonly access?: MemberAccess | undefined
 }
 
+/** Identifies an endpoint in a map. It has both ids, because an edge could lie about either. */
+export function endpointKey({ id, connectionId }: Endpoint): string {
+  return id + connectionId
+}
+
 /** How messages travel on a link: directly, or through the relay. A mailbox is not a link. */
 export type LinkVia = Exclude<Via, 'mailbox'>
 

@@ -1,91 +1,109 @@
-// The link to one *endpoint*, which is one running client of a peer. A reloaded page is a new
-// endpoint, and gets a new link. The link reaches it directly or through a *relay*: a room, or a
-// circuit through a third peer. Each such route is a *path*.
+// The link to one endpoint. This is the host of its machine (protocol/core/link/README.md defines
+// the terms). It keeps the link's carriers, and knows what the endpoint may do.
 //
-// This class tracks the relays, and connects the parts that do the work:
-//
-//   LinkMachine      delivers messages reliably and in order, over whichever path works
-//   SecureLink       runs handshakes, and encrypts the machine's frames
-//   DirectConnector  sets up the direct connection
-//   EndpointRights   decides what the endpoint may do
-//
-// A message goes from `send` to the link machine, whose `transmit` effects pass through the secure
-// link to a path. Incoming bytes take the same route backwards, and end in `#deliver`.
+// A message goes from `send` to the machine, whose packets are sealed (secure-carriers.ts) and
+// handed to a carrier. Incoming frames take the same route backwards, and end in `#deliver`.
 
+import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
-import type { DeliverEffect } from '../../../protocol/core/link/host-interface.ts'
+import type { EndpointIds } from '../../../protocol/core/identity/credentials.ts'
+import { type OwnKeys, PairKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
+import type { Lane } from '../../../protocol/core/link/frames.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import {
   type LinkEffect,
   type LinkInput,
   LinkMachine,
-  type ReadPosition,
+  type Received,
 } from '../../../protocol/core/link/machine.ts'
+import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
 import type { Departure, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import {
-  DATAGRAMS_HELD_MAX,
-  DATAGRAMS_HELD_MS,
-} from '../../../protocol/core/session/key-exchange/limits.ts'
-import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import { nowMs } from '../base/clock.ts'
+  type DeclineReason,
+  type Rejection,
+  SERVICE_SIGNAL,
+} from '../../../protocol/core/wire/frame-registry.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
-import { MachineRunner } from '../base/machine-runner.ts'
+import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
 import type { ConnectableLink } from '../webrtc/direct-connections.ts'
-import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
-import { DirectConnector, type DirectConnectorOptions } from './direct-connector.ts'
-import { EndpointRights } from './endpoint-rights.ts'
+import type { Negotiation } from '../webrtc/negotiation.ts'
+import { rejectionError, revokedError, sendAbortedError } from './errors.ts'
 import { createHandling, type Handling, UNACKNOWLEDGED } from './handling.ts'
-import {
-  type CircuitRelay,
-  isAppRoom,
-  listPaths,
-  listRooms,
-  type Relay,
-  type RelayPath,
-  type RoomRelay,
-} from './relay.ts'
-import { SecureLink, type SecureLinkListener, type SecureLinkOptions } from './secure-link.ts'
+import { type Carrier, SecureCarriers } from './secure-carriers.ts'
 import { type LinkSendOptions, NO_ROOM, type PeerLinkSettings } from './send-options.ts'
 
-/**
- * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter
- * in memory is enough, because after a reload we are a different endpoint ourselves.
- */
-let lastEpoch = 0
+/** The bit mask of denied rights that denies everything. */
+export const ALL_DENIED = 255
 
-export interface PeerLinkOptions extends SecureLinkOptions, DirectConnectorOptions {
-  readonly endpoint: Endpoint
+/** No room vouches for the endpoint's user any more, so the user is empty. */
+const NO_RIGHTS: MemberAccess = { denied: ALL_DENIED, user: '' }
+
+/** How long we leave the first offer of a direct connection to an endpoint that is making one. */
+const OFFER_WAIT_MS = 2_000
+
+/** Forwards frames to the endpoint: a room that we share, or a circuit through a third peer. */
+export interface Relay extends Carrier {
+  /** Undefined for a circuit. */
+  readonly room?: string
+  /** On a closed edge, a room states the endpoint's user and rights. */
+  readonly member: Endpoint
+  /** The most that it can buffer for each lane. */
+  readonly windowBytes: number
+  isUp(): boolean
+  /** True for a circuit through which the endpoint has answered. */
+  readonly isConfirmedCircuit?: boolean
+  /**
+   * The link has trouble: an answer is `overdue`, this relay has `stalled` for several tries, or
+   * the direct carrier has gone `silent`, perhaps because we have lost our network.
+   */
+  onTrouble(trouble: 'overdue' | 'stalled' | 'silent'): void
+}
+
+/** The counts of all links of a client. */
+export interface DeliveryCounts {
+  delivered: number
+  failed: number
+  /** Number of reliable messages received. */
+  received: number
+  /** Bytes of all packets, including acknowledgements, pings and retransmissions. */
+  sentBytes: number
+  receivedBytes: number
+}
+
+/** What all links of a client share (links.ts). */
+export interface LinkOwner {
+  readonly ownKeys: OwnKeys
+  readonly listener: LinkListener
   readonly counts: DeliveryCounts
   readonly settings: PeerLinkSettings
-  /** The position up to which an earlier link to this endpoint had received messages. */
-  readonly resumeAt: ReadPosition | undefined
   /** The reason why this client never connects directly, if that is the case. */
   readonly directDisabledReason: DeclineReason | undefined
+  negotiate(link: PeerLink): Negotiation
+  isHeld(link: PeerLink): boolean
+  admitsKeys(peer: PeerId): boolean
+  onFailure(error: unknown): void
 }
 
 export interface LinkListener {
   /** Undefined until either side has opened a stream. */
   readonly streams: { withdraw(link: PeerLink, rooms: readonly string[]): void } | undefined
-  /** Receives a message or datagram of the application. */
-  receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, handling: Handling): void
-  /**
-   * Receives an internal message, which belongs to a stream or a service rather than to the
-   * application. Calling `finish` lets the sender send more.
-   */
-  receiveService(
+  /** Receives a message, or a datagram if there is no `lane`. */
+  receive(
     from: PeerLink,
-    lane: 'streams' | 'service',
+    lane: Lane | undefined,
     bytes: Uint8Array,
-    finish: () => void,
+    via: LinkVia,
+    handling: Handling,
   ): void
-  pathChanged(link: PeerLink): void
-  /** Called when `isDirectAlive` has changed. */
-  directChanged(link: PeerLink): void
+  /** Called when `via`, `isReachable`, `isDirectAlive` or `isVisible` has changed. */
+  linkChanged(link: PeerLink): void
   dropped(reason: DropReason): void
 }
 
@@ -98,86 +116,99 @@ interface Meter {
 export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
-  readonly settings: PeerLinkSettings
-  readonly rights: EndpointRights
+  readonly received: Received
 
-  // Only this class changes these four fields.
-  /**
-   * True once the application shares a room with the endpoint. Until then, the link serves only
-   * *features*, the optional modules that plug into the client.
-   */
+  /** True once the application shares a room with the endpoint. Until then, only features use it. */
   isVisible = false
-  /** True while we know the endpoint's id only from circuits, whose third peer could lie. */
-  isUnverified = true
+  /** False while only circuits have named the endpoint, whose third peer could lie. */
+  wasInRoom = false
   isClosed = false
   /** When we last sent a datagram. */
   datagramAtMs = 0
+  /** Set by whoever first wants to know the link's `quality`. */
+  meter: Meter | undefined
+  /** Undefined until either side wants a direct connection, which most links never do. */
+  negotiation: Negotiation | undefined
 
-  readonly #options: PeerLinkOptions
-  readonly #listener: LinkListener
+  readonly #owner: LinkOwner
   readonly #machine: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
-  readonly #deliveries: Deliveries
-  readonly #direct: DirectConnector
-  #secure: SecureLink | undefined
-  #meter: Meter | undefined
-  /** The relays that we share with the endpoint. Each has a path while it can reach it. */
-  readonly #relays = new Map<Relay, RelayPath | undefined>()
-  /** Why the endpoint last left one of our rooms. */
+  readonly #secure: SecureCarriers
+  readonly #scheduleFlush = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'flush' }))
+
+  /** The relays that we share, oldest first, each under the room or circuit that provides it. */
+  readonly #relays = new Map<object, Relay>()
+  #relay: Relay | undefined
+  #direct: Carrier | undefined
+
   #lastDeparture: Departure | undefined
-  /** Datagrams that wait for the first path to open. */
-  #heldDatagrams: { readonly data: Uint8Array; readonly untilMs: number }[] = []
+  #accessAtLastDeparture: MemberAccess | undefined
+  #hasLeftAppRoomOnClosedEdge = false
+  /** What the unsettled messages fail with when the link closes. */
+  #closeError: WaypostError | undefined
+  /** Set while we wait for the endpoint's offer. */
+  #offerAlarm: Alarm | undefined
 
-  constructor(options: PeerLinkOptions, listener: LinkListener) {
-    this.id = options.endpoint.id
-    this.connectionId = options.endpoint.connectionId
-    this.settings = options.settings
-    this.#options = options
-    this.#listener = listener
-    this.#direct = new DirectConnector(this, options)
-    this.rights = new EndpointRights(this.connectionId, this.#relays)
+  constructor(endpoint: Endpoint & EndpointIds, received: Received, owner: LinkOwner) {
+    this.id = endpoint.id
+    this.connectionId = endpoint.connectionId
+    this.received = received
+    this.#owner = owner
 
-    // With `needsVerdicts`, the application can reject a message before it is acknowledged.
-    const { resumeAt, settings } = options
-    this.#machine = new LinkMachine(++lastEpoch, { needsVerdicts: true, resumeAt, settings })
+    const isHeld = () => owner.isHeld(this)
+    this.#machine = new LinkMachine({ settings: owner.settings, received, isHeld })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#deliveries = new Deliveries(options.counts, () => this.hasLeft)
+
+    this.#secure = new SecureCarriers(new PairKeys(owner.ownKeys, endpoint), {
+      admitsKeys: () => !this.isClosed && owner.admitsKeys(this.id),
+      onPacket: (bytes, via) => {
+        owner.counts.receivedBytes += bytes.length
+        if (!this.isClosed) {
+          this.#dispatch({ kind: 'packet', via, bytes })
+        }
+      },
+      // A relay may look fine from here and still not reach the endpoint, so we follow its choice.
+      onCarrierUsed: (carrier) => {
+        const relay = carrier === this.#relay ? undefined : this.#upRelays.find((r) => r === carrier)
+        if (relay !== undefined) {
+          this.#useRelay(relay, { mayHaveLost: false })
+        }
+      },
+      onKeys: (wasLacking) => this.reportKeys(wasLacking),
+      dropped: (reason) => this.dropped(reason),
+      onFailure: owner.onFailure,
+    })
   }
+
+  // ---- who the endpoint is ----------------------------------------------------------------------
+  //
+  // A closed edge states each member's rights in each room, and an open edge states nothing. Of
+  // several shared rooms, the newest counts.
 
   /**
-   * Returns the link's encryption. It is created on first use, because most links in a large room
-   * never carry anything.
+   * The endpoint's user, and its rights in the application. On a closed edge, it may have left a
+   * room because it lost its access, so it has no rights outside the application's rooms.
    */
-  ensureSecure(): SecureLink {
-    if (this.#secure === undefined) {
-      this.#secure = new SecureLink(this.#options, this.#createSecureListener())
-
-      for (const path of listPaths(this.#relays)) {
-        this.#secure.addPath(path)
-      }
-
-      if (this.isClosed) {
-        this.#secure.close()
-      }
-    }
-
-    return this.#secure
-  }
-
-  // ---- what we know about the endpoint ----------------------------------------------------------
-
-  /** The endpoint's user, and its rights in the application. */
   get access(): MemberAccess | undefined {
-    return this.rights.forApplication
+    const outside = this.#hasLeftAppRoomOnClosedEdge ? NO_RIGHTS : undefined
+    const relay = [...this.#relays.values()].findLast(isAppRoom)
+
+    return relay === undefined ? outside : relay.member.access
   }
 
-  /** True if we share a room or a circuit with the endpoint, even if it cannot be reached now. */
-  get hasRelay(): boolean {
-    return this.#relays.size > 0
+  /** True once the endpoint has left the last of the application's rooms on a closed edge. */
+  get hasLostAccess(): boolean {
+    return this.access === NO_RIGHTS
+  }
+
+  /** Features go on using a link after the endpoint has left, with its last known rights. */
+  get accessForFeatures(): MemberAccess | undefined {
+    const relay = [...this.#relays.values()].findLast(({ member }) => member.access)
+    return relay?.member.access ?? this.#accessAtLastDeparture
   }
 
   get isInAppRoom(): boolean {
-    return listRooms(this.#relays).some(isAppRoom)
+    return [...this.#relays.values()].some(isAppRoom)
   }
 
   /** True if the endpoint is gone from all relays, and has not merely lost its connection. */
@@ -186,80 +217,221 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return departure !== undefined && departure !== 'timeout' && !this.hasRelay
   }
 
-  /** The circuit through which the endpoint is known to answer, if there is one. */
-  get confirmedCircuit(): CircuitRelay | undefined {
-    const circuits = [...this.#relays.keys()].filter((relay) => relay.isCircuit === true)
-    return circuits.findLast((circuit) => circuit.isConfirmed)
-  }
-
   /** Lets the application use the link from now on. */
   reveal(): void {
     if (!this.isVisible) {
       this.isVisible = true
-      this.#listener.pathChanged(this)
+      this.#owner.listener.linkChanged(this)
     }
   }
 
-  // ---- relays and paths -------------------------------------------------------------------------
+  // ---- carriers ---------------------------------------------------------------------------------
 
-  /** True if a path has keys, so that a message can be sent now. */
-  get isReachable(): boolean {
-    return this.#machine.path !== undefined
-  }
-
-  /** True while the endpoint answers on the direct connection. */
-  get isDirectAlive(): boolean {
-    return this.#machine.isDirectAlive && !this.isClosed
-  }
-
-  /** True if a relay can reach the endpoint, and so can carry the negotiation of a connection. */
-  get canSignal(): boolean {
-    return listPaths(this.#relays).length > 0
-  }
-
-  /**
-   * The route that a message would take now. It is `relay` as soon as a relay can reach the
-   * endpoint, even before the handshake.
-   */
+  /** The way that a message would take now, even if it would first have to wait for keys. */
   get via(): LinkVia | undefined {
-    return this.#machine.path ?? (this.canSignal ? 'relay' : undefined)
+    return this.#machine.via
   }
 
-  onArrived(relay: Relay): void {
-    // The edge vouches for the members of a room.
-    if (!relay.isCircuit) {
-      this.isUnverified = false
-    }
+  /** True if there is a way to the endpoint, and both directions have keys. */
+  get isReachable(): boolean {
+    return this.#machine.isReachable
+  }
 
-    if (!this.#relays.has(relay)) {
-      this.#relays.set(relay, undefined)
-    }
+  get isDirectAlive(): boolean {
+    return this.#machine.isDirectAlive
+  }
 
-    this.refreshPaths()
+  /** When the direct carrier was last known to work. Undefined unless one is open. */
+  get directAliveAtMs(): number | undefined {
+    return this.#machine.direct?.aliveAtMs(nowMs())
+  }
+
+  /** True if we share a room or a circuit with the endpoint, even if it cannot be reached now. */
+  get hasRelay(): boolean {
+    return this.#relays.size > 0
+  }
+
+  get hasConfirmedCircuit(): boolean {
+    return [...this.#relays.values()].some((relay) => relay.isConfirmedCircuit)
+  }
+
+  get #upRelays(): Relay[] {
+    return [...this.#relays.values()].filter((relay) => relay.isUp())
+  }
+
+  /** `provider` is the room or the circuit, by which the relay is found again. */
+  addRelay(provider: object, relay: Relay): void {
+    this.wasInRoom ||= relay.room !== undefined
+    this.#relays.set(provider, relay)
+    this.refreshRelay(provider)
   }
 
   /** `departure` is undefined if the endpoint stays, and it is we who no longer use the relay. */
-  onDeparted(relay: Relay, { access }: Endpoint, departure?: Departure): void {
-    this.#lastDeparture = departure ?? this.#lastDeparture
-
-    const path = this.#relays.get(relay)
-    this.#relays.delete(relay)
-    const hasLostAllRights = this.rights.onDeparted(relay, access)
-
-    // This comes first, because a change of path resends everything that is unacknowledged.
-    const isRevoked = departure === 'revoked'
-    if (isRevoked) {
-      this.withdraw((relay as RoomRelay).name)
+  removeRelay(provider: object, departure?: Departure): void {
+    const relay = this.#relays.get(provider)
+    if (relay === undefined) {
+      return
     }
 
-    if (path !== undefined) {
-      this.#secure?.removePath(path)
+    this.#relays.delete(provider)
+    this.#lastDeparture = departure ?? this.#lastDeparture
+
+    const { access } = relay.member
+    const isAppRoomOnClosedEdge = access !== undefined && isAppRoom(relay)
+    this.#accessAtLastDeparture = access ?? this.#accessAtLastDeparture
+    this.#hasLeftAppRoomOnClosedEdge ||= isAppRoomOnClosedEdge
+
+    if (departure === 'revoked') {
+      this.withdraw(relay.room as string)
+    }
+
+    if (relay === this.#relay) {
+      this.#useRelay(this.#upRelays.at(-1), { mayHaveLost: true })
     }
 
     // A direct connection would outlive the member's access, so we close it.
-    if (isRevoked || hasLostAllRights) {
+    if (departure === 'revoked' || (isAppRoomOnClosedEdge && this.hasLostAccess)) {
       this.closeDirect()
     }
+  }
+
+  /** Call this when a socket at either end of the provider's relay has been lost or replaced. */
+  refreshRelay(provider: object): void {
+    const relay = this.#relays.get(provider)
+    const current = this.#relay
+
+    // A circuit is opened only because the rooms have failed, so it takes over.
+    if (relay?.isUp() && (relay === current || !current?.isUp() || relay.room === undefined)) {
+      this.#useRelay(relay, { mayHaveLost: true })
+      this.negotiation?.dispatch({ kind: 'signalingRestored' })
+    } else if (current !== undefined && !current.isUp()) {
+      this.#useRelay(this.#upRelays.at(-1), { mayHaveLost: true })
+    }
+  }
+
+  #useRelay(relay: Relay | undefined, { mayHaveLost }: { mayHaveLost: boolean }): void {
+    this.#relay = relay
+    this.#dispatch({ kind: 'relay', windowBytes: relay?.windowBytes, mayHaveLost })
+  }
+
+  /** Sets the carrier of a direct connection that has opened, or removes it. */
+  setDirect(carrier: Carrier | undefined): void {
+    this.#direct = carrier
+    this.#dispatch({ kind: 'direct', isOpen: carrier !== undefined && !this.isClosed })
+  }
+
+  receive(carrier: Carrier, frame: Uint8Array): void {
+    this.#secure.receive(carrier, frame)
+  }
+
+  receiveRelayed(provider: object, frame: Uint8Array): void {
+    const relay = this.#relays.get(provider)
+    return relay === undefined ? this.dropped('unknown-peer') : this.receive(relay, frame)
+  }
+
+  /**
+   * Tells the machine which keys we have. It then waits a while before it asks for the others, so
+   * this is also for a card that has travelled with our join.
+   */
+  reportKeys(wasLacking = false): void {
+    const { canSeal, canOpen } = this.#secure.keys
+    this.#dispatch({ kind: 'keys', canSeal, canOpen, wasLacking })
+  }
+
+  /** Shows the endpoint our new card, if it has made a key for an older one. */
+  announceCard(): void {
+    const carrier = this.#carrierFor(this.via)
+    if (carrier !== undefined && this.#secure.keys.isOutdated) {
+      this.#secure.requestKeys(carrier)
+    }
+  }
+
+  #carrierFor(via: LinkVia | undefined): Carrier | undefined {
+    return via === 'direct' ? this.#direct : this.#relay
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  /** Queues a message, and resolves when the endpoint has accepted it. */
+  async send(lane: Lane, data: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
+    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal, room } = options
+    const { settings, counts } = this.#owner
+
+    if (this.isClosed) {
+      throw rejectionError('not-in-room')
+    }
+
+    // The settings may lower the queue limit only for the application's messages, so that internal
+    // ones still get through. Streams have their own flow control, and need no limit here.
+    const isOfApplication = lane === 'messages' || lane === 'broadcasts'
+    const queueMax = isOfApplication ? settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
+    if (lane !== 'streams' && this.waitingMessages >= queueMax) {
+      throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
+    }
+
+    // The client's own messages are no reason to open a direct connection.
+    if (lane !== 'service') {
+      this.connect()
+    }
+
+    const outcome = Promise.withResolvers<Outcome | 'timeout' | 'aborted'>()
+    const gate = settings.shaper?.createGate(this, lane, options)
+    const message: OutgoingMessage = { lane, data, priority, gate, room, settle: outcome.resolve }
+
+    this.#dispatch({ kind: 'send', message })
+    const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
+      outcome.resolve(reason)
+      this.#dispatch({ kind: 'cancel', message })
+    })
+
+    const sending = outcome.promise.then((result) => {
+      cancelDeadline()
+
+      if (result === 'direct' || result === 'relay') {
+        counts.delivered++
+        return result
+      }
+
+      // A peer that closes its page usually leaves some presence unacknowledged. It no longer needs
+      // that, so only the application's messages count as failed then.
+      const wasNeeded = isOfApplication || !this.hasLeft
+      if (wasNeeded && result !== 'aborted' && this.#closeError?.code !== 'closed') {
+        counts.failed++
+      }
+
+      throw this.#toError(result, signal)
+    })
+
+    this.meter?.track(data.length, sending)
+    return sending
+  }
+
+  #toError(failure: Exclude<Outcome, LinkVia> | 'timeout' | 'aborted', signal?: AbortSignal) {
+    switch (failure) {
+      case 'aborted':
+        return sendAbortedError(signal)
+
+      case 'timeout':
+        return new WaypostError(
+          'timeout',
+          'the peer did not acknowledge the message in time; it may still arrive',
+        )
+
+      case 'withdrawn':
+        return revokedError()
+
+      case 'abandoned':
+        return this.#closeError
+
+      default:
+        return rejectionError(failure)
+    }
+  }
+
+  /** Sends an unreliable message. Before the link has keys, the latest few are held for a moment. */
+  sendDatagram(data: Uint8Array): void {
+    this.datagramAtMs = nowMs()
+    this.#dispatch({ kind: 'datagram', data })
   }
 
   /**
@@ -267,190 +439,183 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * its last room, it also loses the client's own channels. Other rooms and features carry on.
    */
   withdraw(room: string): void {
-    const rooms = this.rights.hasLostAccess ? [room, NO_ROOM] : [room]
+    const rooms = this.hasLostAccess ? [room, NO_ROOM] : [room]
 
-    this.#heldDatagrams = []
-    this.#listener.streams?.withdraw(this, rooms)
-    this.#runner.dispatch({ kind: 'withdraw', rooms })
+    this.#owner.listener.streams?.withdraw(this, rooms)
+    this.#dispatch({ kind: 'withdraw', rooms })
   }
 
-  /** Asks each relay for its current path. Call this when a room's socket or members change. */
-  refreshPaths(): void {
-    let hasNewPath = false
-    for (const [relay, oldPath] of this.#relays) {
-      const path = relay.pathTo(this.connectionId)
-      if (path === oldPath || path?.isSameAs(oldPath)) {
-        continue
-      }
-
-      if (oldPath !== undefined) {
-        this.#secure?.removePath(oldPath)
-      }
-
-      this.#relays.set(relay, path)
-
-      if (path !== undefined) {
-        this.#secure?.addPath(path)
-        hasNewPath = true
-      }
-    }
-
-    if (!hasNewPath) {
-      return
-    }
-
-    // Messages may have been waiting for a path, and now need a handshake.
-    if (!this.#machine.isIdle) {
-      this.ensureSecure().requestKeys()
-    }
-
-    this.#direct.negotiation?.dispatch({ kind: 'signalingRestored' })
-  }
-
-  /** Receives encrypted data or a handshake message that a relay has forwarded. */
-  receiveRelayed(relay: Relay, payload: Uint8Array): void {
-    const path = this.#relays.get(relay)
-    if (path === undefined) {
-      this.#listener.dropped('unknown-peer')
-    } else {
-      this.ensureSecure().receive(path, 'control', payload)
-    }
-  }
-
-  // ---- sending ----------------------------------------------------------------------------------
-
-  /**
-   * Queues a message, and resolves when the endpoint has it. Rejects with `queue-full` if too many
-   * messages are queued. Each `lane` is a queue with its own order:
-   *
-   * - `messages`: the application's messages
-   * - `replies`: replies to requests, and presence
-   * - `streams`: the data of byte streams
-   * - `service`: internal messages, for features and room keys
-   */
-  async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
-    if (this.isClosed) {
-      throw rejectionError('not-in-room')
-    }
-
-    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal: abortSignal, room } = options
-
-    // The settings may lower the queue limit only for the application's messages, so that internal
-    // ones still get through. Streams have their own flow control, and need no limit here.
-    const queueMax = lane === 'messages' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
-    if (lane !== 'streams' && this.waitingMessages >= queueMax) {
-      throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
-    }
-
-    // Service messages need a handshake, but are no reason to open a direct connection.
-    if (lane !== 'service') {
-      this.connect()
-    } else if (!this.isReachable) {
-      this.ensureSecure().requestKeys()
-    }
-
-    const deadlineMs = nowMs() + timeoutMs
-    // If the application has limited its bandwidth, the gate holds the message back as needed.
-    const gate = this.settings.shaper?.createGate(this, lane, options)
-
-    // `Deliveries` gives the message a send id, by which the machine later reports its outcome.
-    const start = (sendId: number) =>
-      this.#runner.dispatch({
-        kind: 'send',
-        sendId,
-        lane,
-        data: bytes,
-        deadlineMs,
-        gate,
-        priority,
-        room,
-      })
-    const cancel = (sendId: number) => this.#runner.dispatch({ kind: 'cancel', sendId })
-
-    const sending = this.#deliveries.begin(lane, abortSignal, start, cancel)
-    this.#meter?.track(bytes.length, sending)
-    return sending
-  }
-
-  /**
-   * Sends an unreliable message. Before the link has keys, the latest few are held for a moment.
-   */
-  sendDatagram(data: Uint8Array): void {
-    this.datagramAtMs = nowMs()
-
-    if (this.isReachable) {
-      return this.#runner.dispatch({ kind: 'datagram', data })
-    }
-
-    if (!this.canSignal) {
-      return
-    }
-
-    this.ensureSecure().requestKeys()
-
-    if (this.#heldDatagrams.length === DATAGRAMS_HELD_MAX) {
-      this.#heldDatagrams.shift()
-    }
-
-    this.#heldDatagrams.push({ data, untilMs: nowMs() + DATAGRAMS_HELD_MS })
-  }
-
-  #sendHeldDatagrams(): void {
-    const held = this.#heldDatagrams
-    this.#heldDatagrams = []
-
-    for (const { data, untilMs } of held) {
-      if (nowMs() < untilMs) {
-        this.sendDatagram(data)
-      }
-    }
-  }
-
-  // ---- control and status -----------------------------------------------------------------------
-
-  networkChanged(): void {
-    this.#direct.negotiation?.dispatch({ kind: 'networkChanged' })
-    this.wake()
-  }
-
-  /** Limits the unacknowledged bytes of each lane. */
-  limitWindow(bytes: number): void {
-    this.#machine.limitWindow(bytes)
-  }
-
-  /** Sends whatever is due, and recomputes the link's timer. */
+  /** Sends whatever a bandwidth limit or a setting has been holding back. */
   wake(): void {
-    this.#runner.dispatch({ kind: 'wake' })
+    this.#scheduleFlush()
   }
 
-  /** Abandons all messages that the endpoint has not acknowledged. */
-  abandon(): void {
-    this.#heldDatagrams = []
-    this.#runner.dispatch({ kind: 'abandon' })
-  }
-
-  close(cause?: WaypostError): void {
+  /** The unsettled messages fail with `error`. */
+  close(error: WaypostError): void {
     this.isClosed = true
-    this.#deliveries.close(cause)
-    this.abandon()
-    this.#direct.close()
-    this.#secure?.close()
-    this.#runner.stop()
+    this.#closeError = error
+    this.#offerAlarm?.cancel()
+    this.#relays.clear()
+
+    // The machine keeps running without carriers, because verdicts must still reach `received`.
+    this.#dispatch({ kind: 'close' })
+    this.negotiation?.close()
   }
 
-  /** True while the application has yet to accept or reject a message that it has received. */
-  get awaitsVerdict(): boolean {
-    return this.#machine.awaitsVerdict
+  #dispatch(input: LinkInput): void {
+    this.#runner.dispatch(input)
+    this.#scheduleFlush()
   }
 
-  /** How far we have received the endpoint's messages. */
-  get readPosition(): ReadPosition | undefined {
-    return this.#machine.readPosition
+  // ---- the machine's effects --------------------------------------------------------------------
+
+  #perform(effect: LinkEffect): void {
+    const { counts, listener } = this.#owner
+
+    switch (effect.kind) {
+      case 'transmit': {
+        // An earlier effect of the same input may have removed the carrier.
+        const carrier = this.#carrierFor(effect.via)
+        counts.sentBytes += effect.packet.length
+        return carrier && this.#secure.send(carrier, effect.packet, effect.channel)
+      }
+
+      case 'requestKeys': {
+        const carrier = this.#carrierFor(effect.via)
+        return carrier && this.#secure.requestKeys(carrier)
+      }
+
+      case 'deliver':
+        return this.#deliver(effect)
+
+      case 'deliverDatagram':
+        return listener.receive(this, undefined, effect.data, effect.via, UNACKNOWLEDGED)
+
+      case 'overdue':
+        return this.#onOverdue(effect.isStalled)
+
+      case 'directSilent':
+        this.#reportTrouble('silent')
+        return this.negotiation?.dispatch({ kind: 'silent' })
+
+      case 'directResponsive':
+        return this.negotiation?.dispatch({ kind: 'responsive' })
+
+      case 'changed':
+        return listener.linkChanged(this)
+
+      case 'drop':
+        return this.dropped(effect.reason)
+    }
   }
+
+  #deliver({ lane, data, via, number }: Extract<LinkEffect, { kind: 'deliver' }>): void {
+    const { counts, listener, settings } = this.#owner
+    const bytes = data.length // Read the length now, so that the closures do not retain the data.
+
+    counts.received++
+    if (lane !== 'streams' && lane !== 'service') {
+      settings.shaper?.countMessage(this, bytes)
+    }
+
+    const handling = createHandling(
+      (rejection?: Rejection) => this.#dispatch({ kind: 'verdict', lane, number, rejection }),
+      () => this.#dispatch({ kind: 'read', lane, bytes }),
+    )
+
+    if (lane === 'service' && data[0] === SERVICE_SIGNAL) {
+      handling.finish()
+      this.#ensureNegotiation()?.receiveSignal(data.subarray(1))
+    } else {
+      listener.receive(this, lane, data, via, handling)
+    }
+  }
+
+  #onOverdue(isStalled: boolean): void {
+    this.#reportTrouble('overdue')
+
+    const stalled = isStalled ? this.#relay : undefined
+    const relays = this.#upRelays
+
+    if (stalled !== undefined && relays.length > 1) {
+      this.#relay = relays[(relays.indexOf(stalled) + 1) % relays.length]
+    }
+
+    stalled?.onTrouble('stalled')
+  }
+
+  #reportTrouble(trouble: 'overdue' | 'silent'): void {
+    for (const relay of [...this.#relays.values()]) {
+      relay.onTrouble(trouble)
+    }
+  }
+
+  /** Counts something that the endpoint has sent and that we have discarded. */
+  dropped(reason: DropReason): void {
+    this.#owner.listener.dropped(reason)
+  }
+
+  // ---- the direct connection --------------------------------------------------------------------
+
+  /** Gets keys, and offers a direct connection unless one exists or has been attempted. */
+  connect(): void {
+    if (!this.isReachable) {
+      this.#dispatch({ kind: 'connect' })
+    }
+
+    const mayOffer = this.#owner.directDisabledReason === undefined && !this.#offerAlarm
+    if (mayOffer && this.negotiation?.isIdle !== false) {
+      this.#ensureNegotiation()?.dispatch({ kind: 'connect' })
+    }
+  }
+
+  /** Like `connect`, but leaves the first offer to the endpoint, so that two do not collide. */
+  awaitOffer(): void {
+    this.#offerAlarm ??= setAlarm(nowMs() + OFFER_WAIT_MS, () => {
+      this.#offerAlarm = undefined
+      this.connect()
+    })
+  }
+
+  #ensureNegotiation(): Negotiation | undefined {
+    if (this.isClosed) {
+      return undefined
+    }
+
+    this.negotiation ??= this.#owner.negotiate(this)
+    return this.negotiation
+  }
+
+  /** True if a direct connection is open or is being opened. */
+  get hasDirectConnection(): boolean {
+    return this.negotiation?.hasConnection === true
+  }
+
+  /** True if a relay can reach the endpoint, and so can carry the negotiation of a connection. */
+  get canSignal(): boolean {
+    return this.#relay !== undefined
+  }
+
+  /** A signal that is lost after all only makes the negotiation try again. */
+  sendSignal(signal: Uint8Array): void {
+    const message = concat([Uint8Array.of(SERVICE_SIGNAL), signal])
+    this.send('service', message, { priority: 'critical', timeoutMs: 10_000 }).catch(() => {})
+  }
+
+  /** Has the direct carrier tested, because it may have broken. */
+  doubtDirect(): void {
+    this.#dispatch({ kind: 'doubtDirect' })
+  }
+
+  closeDirect(): void {
+    this.negotiation?.dispatch({ kind: 'disconnect' })
+  }
+
+  // ---- status -----------------------------------------------------------------------------------
 
   get roundTripMs(): number | undefined {
-    const { path } = this.#machine
-    return path && this.#machine.roundTripMs(path)
+    const { direct, relayRoundTripMs, via } = this.#machine
+    return via === 'direct' ? direct?.roundTripMs : via && relayRoundTripMs
   }
 
   get waitingMessages(): number {
@@ -461,19 +626,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#machine.queueDepth(priority)
   }
 
-  /** Starts measuring the link's `quality`, unless that has already been done. */
-  measureWith(meter: Meter): void {
-    this.#meter ??= meter
-  }
-
   get quality(): LinkQuality | undefined {
-    return this.#meter?.read()
+    return this.meter?.read()
   }
 
   get status(): Omit<LinkStatus, 'streams'> {
     const machine = this.#machine
-    const { negotiation } = this.#direct
-    const reason = this.#options.directDisabledReason
+    const reason = this.#owner.directDisabledReason
     const beforeNegotiation: DirectStatus =
       reason === undefined ? { state: 'idle' } : { state: 'off', reason }
 
@@ -481,193 +640,17 @@ export class PeerLink implements Endpoint, ConnectableLink {
       peer: this.id,
       connectionId: this.connectionId,
       via: this.via,
-      direct: negotiation?.status ?? beforeNegotiation,
-      roundTripMs: { direct: machine.roundTripMs('direct'), relay: machine.roundTripMs('relay') },
-      ...negotiation?.monitor.quality,
+      direct: this.negotiation?.status ?? beforeNegotiation,
+      roundTripMs: { direct: machine.direct?.roundTripMs, relay: machine.relayRoundTripMs },
       ...this.quality,
       waitingMessages: machine.waitingMessages,
-      unacknowledgedBytes: machine.bytesInFlight,
-      isOfFeature: !this.isVisible, // Only features use a link that the application cannot see.
+      unacknowledgedBytes: machine.unsettledBytes,
+      isOfFeature: !this.isVisible,
     }
   }
+}
 
-  // ---- effects of the link machine, and events of the secure link -------------------------------
-
-  #perform(effect: LinkEffect): void {
-    switch (effect.kind) {
-      case 'transmit':
-        // The machine resends the frames that we withhold, like any others that were lost.
-        if (!this.rights.permitsLink) {
-          return
-        }
-
-        for (const { length } of effect.frame) {
-          this.#options.counts.sentBytes += length
-        }
-
-        return this.ensureSecure().transmit(effect.path, effect.channel, effect.frame)
-
-      case 'deliver':
-        return this.#deliver(effect)
-
-      case 'deliverDatagram':
-        return this.#listener.receive(this, effect.data, effect.via, UNACKNOWLEDGED)
-
-      case 'rejected':
-        return this.#deliveries.reject(effect.sendId, effect.reason)
-
-      case 'directChanged':
-        return this.#listener.directChanged(this)
-
-      case 'settled':
-        return effect.outcome === 'acknowledged'
-          ? this.#deliveries.resolve(effect.sendId, effect.via)
-          : this.#deliveries.reject(effect.sendId, effect.outcome)
-
-      case 'pathChanged':
-        return this.#listener.pathChanged(this)
-
-      case 'unanswered':
-        return this.#onUnanswered()
-
-      case 'overdue':
-        return this.#probeIfHost()
-
-      case 'directSilent':
-        // The direct connection has gone silent, perhaps because we have lost our network. The
-        // sockets of our rooms would then be dead too, so we make them check.
-        for (const room of listRooms(this.#relays)) {
-          room.dispatch({ kind: 'mayBeDead' })
-        }
-
-        this.#probeIfHost()
-        return this.#direct.negotiation?.dispatch({ kind: 'silent' })
-
-      case 'directResponsive':
-        return this.#direct.negotiation?.dispatch({ kind: 'responsive' })
-
-      case 'drop':
-        return this.dropped(effect.reason)
-    }
-  }
-
-  /**
-   * The endpoint is slow to answer. A room would take 30 seconds to notice that it has frozen,
-   * which is too long to wait for a host, so we have the rooms that it hosts check on it now.
-   */
-  #probeIfHost(): void {
-    for (const room of listRooms(this.#relays)) {
-      if (room.hostId === this.connectionId) {
-        room.dispatch({ kind: 'probe', to: this.connectionId })
-      }
-    }
-  }
-
-  /**
-   * Nothing gets through to the endpoint. The two sides may have different keys, so we start a new
-   * handshake. If we use a circuit, we ask for another circuit instead.
-   */
-  #onUnanswered(): void {
-    const circuit = this.confirmedCircuit
-    if (circuit === undefined) {
-      this.ensureSecure().restartHandshake()
-    } else {
-      circuit.reportStall()
-    }
-  }
-
-  #deliver({ lane, data, via, ticket }: DeliverEffect): void {
-    this.#options.counts.received++
-    const size = data.length // Read the length now, so that the closures do not retain the data.
-
-    // The receiver calls `finish` once it has used the message. The sender may then send more.
-    const finish = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes: size })
-
-    if (lane === 'streams' || lane === 'service') {
-      return this.#listener.receiveService(this, lane, data, finish)
-    }
-
-    this.settings.shaper?.countMessage(this, size)
-
-    // The machine acknowledges the message only after the application's *verdict*, which accepts
-    // or rejects it. The `ticket` tells the machine which message a verdict is for.
-    const onVerdict = (rejection?: Rejection) =>
-      this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
-    this.#listener.receive(this, data, via, createHandling(onVerdict, finish))
-  }
-
-  #createSecureListener(): SecureLinkListener {
-    return {
-      frame: (path, bytes) => {
-        this.#options.counts.receivedBytes += bytes.length
-        if (this.rights.permitsLink) {
-          this.#runner.dispatch({ kind: 'frame', path, bytes })
-        }
-      },
-      pathUp: (path, roundTripMs) => {
-        const { negotiation } = this.#direct
-        if (path === 'relay') {
-          this.#runner.dispatch({ kind: 'pathUp', path, roundTripMs })
-        } else if (negotiation !== undefined) {
-          this.#runner.dispatch({ kind: 'pathUp', path, monitor: negotiation.monitor })
-        }
-
-        this.#sendHeldDatagrams()
-        negotiation?.onSecured()
-      },
-      pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
-      overdue: () => this.#probeIfHost(),
-      dropped: (reason) => this.dropped(reason),
-    }
-  }
-
-  // ---- the direct connection --------------------------------------------------------------------
-
-  /**
-   * Starts a direct connection, unless one exists. It is negotiated while the handshake and the
-   * first messages go through the relay.
-   */
-  connect(): void {
-    if (!this.isReachable) {
-      this.ensureSecure().requestKeys()
-    }
-
-    if (this.#options.directDisabledReason === undefined) {
-      this.#direct.connect()
-    }
-  }
-
-  /** True if a direct connection is open or is being opened. */
-  get hasDirectConnection(): boolean {
-    return this.#direct.negotiation?.hasConnection === true
-  }
-
-  /**
-   * Receives the first handshake message of an endpoint that has just entered a small room. Such an
-   * endpoint is about to offer a direct connection.
-   */
-  receiveHello(room: Relay, hello: Uint8Array): void {
-    this.#direct.expectOffer()
-    this.receiveRelayed(room, hello)
-  }
-
-  /** Closes the direct connection, so that messages go through a relay from now on. */
-  closeDirect(): void {
-    this.#direct.negotiation?.dispatch({ kind: 'disconnect' })
-  }
-
-  /** Receives a WebRTC signal from the endpoint. */
-  receiveSignal(payload: Uint8Array): void {
-    this.#direct.receiveSignal(payload)
-  }
-
-  /** Sends a WebRTC signal through the first relay that can reach the endpoint. */
-  sendSignal(payload: Uint8Array): void {
-    listPaths(this.#relays)[0]?.sendSignal(payload)
-  }
-
-  /** Counts something that the endpoint has sent and that we have discarded. */
-  dropped(reason: DropReason): void {
-    this.#listener.dropped(reason)
-  }
+/** The rooms that only features use have reserved names, and give no rights in the application. */
+function isAppRoom({ room }: Relay): boolean {
+  return room !== undefined && !isReservedName(room)
 }

@@ -1,14 +1,17 @@
-// Limits of a link: message and window sizes, timeouts, and when it switches paths.
-//
-// A *link* is the reliable connection between two endpoints. It uses one of two *paths*, a direct
-// connection or the relay, and has several *lanes*, each with its own order and window.
+// The sizes and times of a link. README.md defines the terms.
 
 import { KIB, MIB } from '../base/units.ts'
-import type { Repeater } from './datagrams.ts'
+import { MESSAGE_BYTES_MAX } from '../wire/batch.ts'
 
 /**
- * Maximum payload of one link frame. A payload of this size, with all its headers, nearly fills a
- * WebSocket message. Large fragments are cheaper, because the edge's cost is mostly per message.
+ * Maximum size of a packet. Sealing it adds 27 bytes and relaying it 5, and the result must fit into
+ * one WebSocket message.
+ */
+export const PACKET_BYTES_MAX = MESSAGE_BYTES_MAX - 32
+
+/**
+ * A fragment of this size nearly fills a packet. Large ones are cheaper, because the edge's cost is
+ * mostly per message.
  */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
 
@@ -18,50 +21,23 @@ export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
  */
 export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
 
-/**
- * Maximum number of unacknowledged bytes per lane. This is enough for 200 Mbit/s at a round-trip
- * time of 80 ms.
- */
+/** A link carries that much, and what a room adds to a message: its position, fences and seal. */
+export const WRAPPED_MESSAGE_BYTES_MAX = LINK_MESSAGE_BYTES_MAX + 64 * KIB
+
+/** The window of each lane. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
 export const LINK_WINDOW_BYTES = 2 * MIB
 
-/**
- * Number of extra bytes that each fragment and each unread message counts against the window, to
- * account for the memory that tracks it. A window therefore holds at most 32,768 fragments or
- * messages.
- */
+/** What each fragment and each unread message counts against the window, besides its own bytes. */
 export const LINK_OVERHEAD_BYTES = 64
 
 /** Maximum number of queued messages per link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
 
-/**
- * Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still
- * unacknowledged after this time.
- */
+/** The timeout of messages for which no caller is waiting. */
 export const LINK_TTL_MS = 300_000
 
-/**
- * The limits that an application can change with `configure()`, which documents and validates them.
- */
-export interface LinkSettings {
-  readonly queueMessagesMax: number
-  readonly messageTtlMs: number
-  /** How strongly the queue favours messages of a higher priority. */
-  readonly priorityRatio?: number
-  /** Undefined until configured, so that its default loads with the code for direct connections. */
-  readonly pingIntervalMs?: number
-  /** Whether critical messages are sent over both paths. */
-  readonly redundancy?: 'auto' | 'off'
-  /** Creates the error correction of a direct path. Without it, datagrams are sent once. */
-  readonly repeater?: (() => Repeater) | undefined
-}
-
-/**
- * The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and
- * doubles each time it expires.
- */
-export const RESEND_MIN_MS = 500
-export const RESEND_MAX_MS = 8_000
+/** By default, a direct carrier that was recently used is pinged this often. */
+export const PATH_PING_MS = 2_000
 
 /**
  * How long a link and its messages wait for a peer that has left every room, since the peer may
@@ -75,19 +51,22 @@ export const DEPARTED_GRACE_MS = 20_000
  */
 export const STRANGER_WAIT_MS = 5_000
 
-/**
- * When a link ends, we remember how far it had received, so that a new link to the same peer can
- * discard duplicates. This is the maximum number of such positions.
- */
+/** For this many ended links, we remember what they had received, so that nothing arrives twice. */
 export const ENDED_LINKS_MAX = 1_000
 
 /**
- * A path counts as silent when a response is overdue. The timeout is 4 × (round-trip time +
- * jitter), clamped between `PATH_SILENCE_MIN_MS` and `PATH_SILENCE_USUAL_MAX_MS`. On a very slow
- * path it is extended to two round trips, but never beyond `PATH_SILENCE_MAX_MS`. A broken path is
- * therefore noticed within a second while there is traffic. The minimum gives a busy page time to
- * respond.
+ * A client replaces its card after this time, and its peers then replace their keys. Whoever steals
+ * its memory can therefore open at most a day of recorded traffic.
  */
-export const PATH_SILENCE_MIN_MS = 500
-export const PATH_SILENCE_USUAL_MAX_MS = 900
-export const PATH_SILENCE_MAX_MS = 1_500
+export const CARD_LIFETIME_MS = 86_400_000
+
+/** The limits that an application can change with `configure()`, which documents and checks them. */
+export interface LinkSettings {
+  readonly queueMessagesMax: number
+  readonly messageTtlMs: number
+  /** How strongly the queue favours messages of a higher priority. */
+  readonly priorityRatio?: number
+  readonly pingIntervalMs?: number
+  /** Whether critical messages take both the direct carrier and the relay. */
+  readonly redundancy?: 'auto' | 'off'
+}

@@ -1,160 +1,251 @@
-// A link connects two endpoints. It delivers each message exactly once and in order, over whichever
-// path works: a direct connection or the relay.
+// A link delivers each message to another endpoint once and in order, over carriers that may lose,
+// repeat and reorder what they take. README.md defines the terms.
 //
-// Messages travel on *lanes*, and each lane is a small reliable transport of its own. sender.ts
-// splits messages into numbered fragments and retains them until they are acknowledged, and
-// incoming-lanes.ts reassembles and acknowledges them. Because this happens above the paths, the
-// link can switch paths at any time and simply resend what is unacknowledged. path-monitor.ts
-// decides which path to use. A side that has lost its state starts a new epoch, in which it numbers
-// its fragments from 0 again. A lane's *window* limits its unacknowledged bytes.
-//
-// The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
-// effects. It accepts or rejects each application message that it is given. That decision is its
-// *verdict*, and the acknowledgement carries it back to the sender. host-interface.ts describes
-// each input and effect.
+// Most inputs only change the state. The host follows a batch of them with `flush`, which packs
+// everything that is due into as few packets as possible. The host seals those with the link's key
+// (crypto/pair-keys.ts), so a packet is the same on every carrier.
 //
 // Invariants
-// 1. A message is delivered at most once per epoch, in the order of its lane.
-// 2. Unacknowledged fragments are retained, and are resent when the path changes or after a
-//    timeout.
-// 3. Each message is settled exactly once, as acknowledged, rejected, timed out, abandoned or
-//    withdrawn.
-// 4. Memory is bounded by the window, the largest message, and the host's queue limit.
-// 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
+// 1. A message is delivered at most once, in the order of its lane and priority, even across links
+//    that share a `Received`.
+// 2. A fragment is kept until it is settled, and is repeated only when the receiver lacks it.
+// 3. Each message is settled, unless the host cancels it.
+// 4. Memory is bounded by the windows, the largest message, and the host's limit on its queue.
+// 5. A `wake` at `wakeAtMs` always changes the state, so the machine cannot spin.
 
-import { earliest, hasPassed } from '../base/deadlines.ts'
+import { backoffMs } from '../base/backoff.ts'
+import * as t from '../base/basic-codecs.ts'
+import { BoundedMap } from '../base/bounded-map.ts'
+import { Writer } from '../base/bytes.ts'
+import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
+import type { Priority } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
-import { encodeInPieces, tryDecode } from '../wire/client-frames.ts'
-import type { FrameOf, Lane, LinkDataFrame, LinkFrame } from '../wire/frames.ts'
-import type {
-  LinkEffect,
-  LinkInput,
-  LinkOptions,
-  PathChannel,
-  PathUpInput,
-  ReadPosition,
-  SendInput,
-} from './host-interface.ts'
-import { IncomingLanes, LANES } from './incoming-lanes.ts'
-import { RESEND_MIN_MS } from './limits.ts'
-import type { PathMonitor } from './path-monitor.ts'
+import { NEVER } from '../base/units.ts'
+import type { Rejection } from '../wire/frame-registry.ts'
+import { DirectWatch } from './direct-watch.ts'
+import { type CarrierChannel, LANES, type Lane, PACKET, PART, type Part } from './frames.ts'
+import { IncomingLane, type IncomingMessage } from './incoming-lane.ts'
+import { type LinkSettings, PACKET_BYTES_MAX } from './limits.ts'
+import { OutgoingLane, type OutgoingMessage } from './outgoing-lane.ts'
 import { smoothed } from './round-trip.ts'
-import { type OutgoingMessage, SendingLane } from './sender.ts'
 
-export type { LinkEffect, LinkInput, PathChannel, ReadPosition, Ticket } from './host-interface.ts'
+/** The waits between requests for keys. A link with nothing to send stops after a few. */
+const KEYS_RETRY_MIN_MS = 2_000
+const KEYS_RETRY_MAX_MS = 16_000
+const IDLE_KEY_REQUESTS_MAX = 5
 
-/** The data channel that each lane uses on a direct path. */
-const CHANNEL_BY_LANE = {
-  replies: 'control', // the application's replies and presence
-  messages: 'control', // its other messages
-  streams: 'bulk', // its streams, which must not delay the rest
-  service: 'control', // the client's own messages
-} as const
+/** How many datagrams may wait for the link's key, and for how long. */
+const WAITING_DATAGRAMS_MAX = 32
+const DATAGRAM_WAIT_MS = 3_000
+
+/** A datagram is dropped as a possible repeat if this many later ones have overtaken it. */
+const RECENT_DATAGRAMS_MAX = 64
+
+/**
+ * Streams stay this long on a silent direct carrier. A saturated one looks the same, and moving a
+ * whole window to the relay would congest the network further.
+ */
+const STREAMS_PATIENCE_MS = 6_000
+
+/** After this many probes without progress, the link tries another relay. */
+const RETRIES_PER_RELAY = 2
+
+/** An upper bound for a part without its data or its rejections. */
+const PART_HEADER_BYTES = 32
+
+export type LinkInput =
+  | { readonly kind: 'send' | 'cancel'; readonly message: OutgoingMessage }
+  | { readonly kind: 'datagram'; readonly data: Uint8Array }
+  /** Gets keys for the link, although there is nothing to send yet. */
+  | { readonly kind: 'connect' }
+  /** The endpoint has lost access to these rooms, so not another byte of theirs is sent. */
+  | { readonly kind: 'withdraw'; readonly rooms: readonly string[] }
+  | { readonly kind: 'close' }
+  /** A packet that was sealed with the endpoint's key. */
+  | { readonly kind: 'packet'; readonly via: PathName; readonly bytes: Uint8Array }
+  /** The receiver of a delivered message accepts it, unless `rejection` is set. */
+  | {
+      readonly kind: 'verdict'
+      readonly lane: Lane
+      readonly number: number
+      readonly rejection: Rejection | undefined
+    }
+  /** It has read that message. */
+  | { readonly kind: 'read'; readonly lane: Lane; readonly bytes: number }
+  /** We have another relay, or none. A relay buffers at most `windowBytes` of each lane. */
+  | {
+      readonly kind: 'relay'
+      readonly windowBytes: number | undefined
+      readonly mayHaveLost: boolean
+    }
+  | { readonly kind: 'direct'; readonly isOpen: boolean }
+  /** The direct carrier may have broken, for example because our network has changed. */
+  | { readonly kind: 'doubtDirect' }
+  /**
+   * We have just sent a card or a key, or received a key, and these are the keys that we have now.
+   * If `wasLacking`, the endpoint could not open what we had sent.
+   */
+  | {
+      readonly kind: 'keys'
+      readonly canSeal: boolean
+      readonly canOpen: boolean
+      readonly wasLacking: boolean
+    }
+  | { readonly kind: 'flush' | 'wake' }
+
+export type LinkEffect =
+  | {
+      readonly kind: 'transmit'
+      readonly via: PathName
+      readonly channel: CarrierChannel
+      readonly packet: Uint8Array
+    }
+  /** Send our card, to which the endpoint answers with what we lack. */
+  | { readonly kind: 'requestKeys'; readonly via: PathName }
+  | ({ readonly kind: 'deliver'; readonly lane: Lane; readonly via: PathName } & IncomingMessage)
+  | { readonly kind: 'deliverDatagram'; readonly data: Uint8Array; readonly via: PathName }
+  /** An answer is late. If `isStalled`, the relay has carried none for several tries. */
+  | { readonly kind: 'overdue'; readonly isStalled: boolean }
+  /** The direct carrier has stopped answering, or has begun to. */
+  | { readonly kind: 'directSilent' | 'directResponsive' }
+  /** `via`, `isReachable` or `isDirectAlive` has changed. */
+  | { readonly kind: 'changed' }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+
+/** What we have received from an endpoint. It outlives a link, so that nothing arrives twice. */
+export class Received {
+  readonly lanes = new Map<Lane, IncomingLane>()
+  #forgottenDatagram = 0
+
+  readonly #datagrams = new BoundedMap<number, true>(RECENT_DATAGRAMS_MAX, (_, number) => {
+    this.#forgottenDatagram = Math.max(this.#forgottenDatagram, number)
+  })
+
+  get isEmpty(): boolean {
+    return this.lanes.size === 0 && this.#datagrams.size === 0
+  }
+
+  /** Returns false if we may have had this datagram before. */
+  addDatagram(number: number): boolean {
+    const isNew = number > this.#forgottenDatagram && !this.#datagrams.has(number)
+    if (isNew) {
+      this.#datagrams.set(number, true)
+    }
+
+    return isNew
+  }
+}
+
+export interface LinkOptions {
+  /** They are read for each decision, so a change applies at once. */
+  readonly settings: LinkSettings
+  readonly received: Received
+  /** True while a feature needs the direct carrier, which is then watched even when it is idle. */
+  readonly isHeld: () => boolean
+}
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
-  /** See `limitWindow`. */
-  #windowBytesMax = Number.POSITIVE_INFINITY
-  readonly #epoch: number
-  #isDirectAlive = false
+  /** Undefined unless a direct carrier is open. */
+  direct: DirectWatch | undefined
+  relayRoundTripMs: number | undefined
+
+  readonly #options: LinkOptions
   /** Lanes are created on first use, because most links in a large room never send anything. */
-  readonly #sendingLanes: Partial<Record<Lane, SendingLane>> = {}
-  readonly #settings: PrioritySettings | undefined
-  readonly #incoming: IncomingLanes
-  /**
-   * Watches the traffic on both paths, and chooses between them. The host supplies it with the
-   * first direct path. Until then, there is only the relay, and nothing to choose.
-   */
-  #monitor: PathMonitor | undefined
-  #isRelayUp = false
-  #relayRoundTripMs: number | undefined
-  /** The path that messages take now. Undefined while neither is up. */
-  #path: PathName | undefined
+  readonly #lanes = new Map<Lane, OutgoingLane>()
+  /** Undefined while no relay can reach the endpoint. */
+  #relayWindowBytes: number | undefined
+
+  #canSeal = false
+  #canOpen = false
+  #wantsKeys = false
+  #keyRequests = 0
+  #requestKeysAtMs = 0
+
+  #datagrams: { readonly data: Uint8Array; readonly untilMs: number }[] = []
+  #lastDatagram = 0
+
+  /** The parts for the next packets, by carrier and channel. */
+  readonly #outgoing = new Map<string, { via: PathName; channel: CarrierChannel; parts: Part[] }>()
+  #reportedState = this.#state
   #effects: LinkEffect[] = []
 
-  /** `epoch` must be greater than that of any earlier link of this client to the same peer. */
-  constructor(epoch: number, options: LinkOptions = {}) {
-    this.#settings = options.settings
-    this.#epoch = epoch
-    this.#incoming = new IncomingLanes(options, (frame, path) => this.#transmitAck(frame, path))
+  constructor(options: LinkOptions) {
+    this.#options = options
   }
 
-  get readPosition(): ReadPosition | undefined {
-    return this.#incoming.readPosition
+  /** The way that a message would take now. A silent direct carrier is better than none. */
+  get via(): PathName | undefined {
+    const relayIfUp = this.#relayWindowBytes === undefined ? undefined : 'relay'
+    return this.isDirectAlive || (this.direct && !relayIfUp) ? 'direct' : relayIfUp
   }
 
-  /**
-   * True if the host has yet to accept or reject a delivered message. `readPosition` does not
-   * include that message, although the host may still accept it.
-   */
-  get awaitsVerdict(): boolean {
-    return this.#incoming.awaitsVerdict
+  /** True if there is a way to the endpoint, and both directions have keys. */
+  get isReachable(): boolean {
+    return this.via !== undefined && this.#canSeal && this.#canOpen
   }
 
-  /** True while the peer responds on the direct path, even if messages currently take the relay. */
   get isDirectAlive(): boolean {
-    return this.#isDirectAlive
+    return this.direct !== undefined && this.direct.silentSinceMs === undefined
   }
 
-  get path(): PathName | undefined {
-    return this.#path
-  }
-
-  roundTripMs(path: PathName): number | undefined {
-    return path === 'direct' ? this.#monitor?.roundTripMs : this.#relayRoundTripMs
+  get #state(): string {
+    return `${this.via} ${this.isReachable} ${this.isDirectAlive}`
   }
 
   get waitingMessages(): number {
-    return this.#sumOverLanes((sending) => sending.waitingMessages)
+    return this.#sumOfLanes(({ queue }) => queue.length)
   }
 
-  /**
-   * Returns the number of queued messages with this priority. The `streams` lane is left out,
-   * because a running transfer always keeps its queue full.
-   */
+  get unsettledBytes(): number {
+    return this.#sumOfLanes(({ unsettledBytes }) => unsettledBytes)
+  }
+
+  /** Streams are left out, because a running transfer always keeps its queue full. */
   queueDepth(priority: Priority): number {
-    return this.#sumOverLanes((sending) =>
-      sending.lane === 'streams' ? 0 : sending.queueDepth(priority),
-    )
+    const streams = this.#lanes.get('streams')
+    return this.#sumOfLanes((lane) => (lane === streams ? 0 : lane.queue.lengthOf(priority)))
   }
 
-  get bytesInFlight(): number {
-    return this.#sumOverLanes((sending) => sending.bytesInFlight)
-  }
-
-  #sumOverLanes(count: (sending: SendingLane) => number): number {
-    return Object.values(this.#sendingLanes).reduce((sum, sending) => sum + count(sending), 0)
-  }
-
-  /** True if no message is queued or unacknowledged. */
-  get isIdle(): boolean {
-    return this.waitingMessages === 0 && this.bytesInFlight === 0
+  #sumOfLanes(count: (lane: OutgoingLane) => number): number {
+    return [...this.#lanes.values()].reduce((sum, lane) => sum + count(lane), 0)
   }
 
   get wakeAtMs(): number | undefined {
-    const times: (number | undefined)[] = [this.#monitor?.wakeAtMs()]
-    for (const lane of LANES) {
-      times.push(this.#sendingLanes[lane]?.nextDeadlineMs())
-      times.push(this.#sendingLanes[lane]?.timer.dueAtMs)
-      times.push(this.#incoming.ackDueAtMs(lane))
+    const times = [this.#needsKeys ? this.#requestKeysAtMs : NEVER]
+
+    if (this.#canSeal && this.via !== undefined) {
+      const lanes = [...this.#lanes.values()]
+      times.push(this.direct?.pingAtMs ?? NEVER, ...lanes.map(({ retryAtMs }) => retryAtMs))
     }
 
-    return earliest(times)
+    const atMs = Math.min(...times)
+    return atMs === NEVER ? undefined : atMs
   }
 
-  /**
-   * Limits each lane's unacknowledged bytes, in addition to the receiver's window. The host does
-   * this when the relay has small buffers.
-   */
-  limitWindow(bytes: number): void {
-    this.#windowBytesMax = bytes
+  get #needsKeys(): boolean {
+    if (this.via === undefined || this.isReachable) {
+      return false
+    }
+
+    const isWanted = this.#wantsKeys && this.#keyRequests < IDLE_KEY_REQUESTS_MAX
+    return isWanted || [...this.#lanes.values()].some(({ isIdle }) => !isIdle)
   }
 
   receive(input: LinkInput, nowMs: number): readonly LinkEffect[] {
     this.#effects = []
+    const { direct, isDirectAlive } = this
+
     this.#dispatch(input, nowMs)
-    this.#advance(nowMs)
+
+    if (direct === this.direct && isDirectAlive !== this.isDirectAlive) {
+      this.#effects.push({ kind: isDirectAlive ? 'directSilent' : 'directResponsive' })
+    }
+
+    if (this.#state !== this.#reportedState) {
+      this.#reportedState = this.#state
+      this.#effects.push({ kind: 'changed' })
+    }
 
     return this.#effects
   }
@@ -162,371 +253,317 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #dispatch(input: LinkInput, nowMs: number): void {
     switch (input.kind) {
       case 'send':
-        return this.#enqueue(input)
+        return this.#outgoingLane(input.message.lane, nowMs).queue.push(input.message)
 
       case 'cancel':
-        for (const lane of LANES) {
-          this.#sendingLanes[lane]?.cancel(input.sendId)
+        return this.#lanes.get(input.message.lane)?.cancel(input.message)
+
+      case 'datagram':
+        this.#datagrams.push({ data: input.data, untilMs: nowMs + DATAGRAM_WAIT_MS })
+        if (!this.#canSeal && this.#datagrams.length > WAITING_DATAGRAMS_MAX) {
+          this.#datagrams.shift()
+        }
+
+        return this.#wantKeys()
+
+      case 'connect':
+        return this.#wantKeys()
+
+      case 'withdraw':
+        return this.#withdraw(({ room }) => input.rooms.includes(room as string), 'withdrawn')
+
+      case 'close':
+        return this.#close()
+
+      case 'packet':
+        return this.#receivePacket(input.bytes, input.via, nowMs)
+
+      case 'verdict':
+        return this.#incomingLane(input.lane).settle(input.number, input.rejection)
+
+      case 'read':
+        return this.#incomingLane(input.lane).release(input.bytes)
+
+      case 'relay':
+        this.#relayWindowBytes = input.windowBytes
+        return input.mayHaveLost && !this.isDirectAlive ? this.#doubt() : undefined
+
+      case 'direct': {
+        const { settings, isHeld } = this.#options
+        this.direct = input.isOpen ? new DirectWatch(settings, isHeld, nowMs) : undefined
+        return this.#doubt()
+      }
+
+      case 'doubtDirect':
+        return this.direct?.onUsed(nowMs)
+
+      case 'keys':
+        this.#canSeal = input.canSeal
+        this.#canOpen = input.canOpen
+        if (input.wasLacking) {
+          this.#doubt()
+        }
+
+        return this.#postponeKeyRequest(nowMs)
+
+      case 'flush':
+      case 'wake':
+        return this.#flush(nowMs)
+    }
+  }
+
+  #wantKeys(): void {
+    this.#wantsKeys = true
+
+    // We had given up, but there is a new reason to ask.
+    if (this.#keyRequests >= IDLE_KEY_REQUESTS_MAX) {
+      this.#keyRequests = IDLE_KEY_REQUESTS_MAX - 1
+    }
+  }
+
+  #postponeKeyRequest(nowMs: number): void {
+    const retries = Math.max(0, this.#keyRequests - 1)
+    this.#requestKeysAtMs = nowMs + backoffMs(retries, KEYS_RETRY_MIN_MS, KEYS_RETRY_MAX_MS)
+  }
+
+  #doubt(): void {
+    this.#keyRequests = 0
+    this.#requestKeysAtMs = 0
+
+    for (const lane of this.#lanes.values()) {
+      lane.doubt()
+    }
+  }
+
+  #withdraw(...args: Parameters<OutgoingLane['withdraw']>): void {
+    this.#datagrams = []
+
+    for (const lane of this.#lanes.values()) {
+      lane.withdraw(...args)
+    }
+  }
+
+  #close(): void {
+    this.#withdraw(() => true, 'abandoned')
+    this.#lanes.clear()
+    this.#relayWindowBytes = undefined
+    this.direct = undefined
+
+    for (const lane of this.#options.received.lanes.values()) {
+      lane.dropFragments()
+    }
+  }
+
+  #outgoingLane(name: Lane, nowMs: number): OutgoingLane {
+    const lane =
+      this.#lanes.get(name) ?? new OutgoingLane(name, toTicks(nowMs), this.#options.settings)
+
+    this.#lanes.set(name, lane)
+    return lane
+  }
+
+  #incomingLane(name: Lane): IncomingLane {
+    const { lanes } = this.#options.received
+    const lane = lanes.get(name) ?? new IncomingLane(name)
+
+    lanes.set(name, lane)
+    return lane
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  #receivePacket(bytes: Uint8Array, via: PathName, nowMs: number): void {
+    const parts = t.tryDecode(PACKET, bytes)
+    if (parts === undefined) {
+      this.#effects.push({ kind: 'drop', reason: 'malformed' })
+    }
+
+    for (const part of parts ?? []) {
+      this.#receivePart(part, via, nowMs)
+    }
+  }
+
+  #receivePart(part: Part, via: PathName, nowMs: number): void {
+    const direct = via === 'direct' ? this.direct : undefined
+
+    switch (part.kind) {
+      case 'fragment':
+      case 'probe': {
+        const { lane } = part
+        const messages = this.#incomingLane(lane).receive(part, via)
+        if (messages === undefined) {
+          this.#effects.push({ kind: 'drop', reason: 'over-window' })
+        }
+
+        for (const message of messages ?? []) {
+          this.#effects.push({ kind: 'deliver', lane, via, ...message })
+        }
+        return
+      }
+
+      case 'ack': {
+        const roundTripMs = this.#lanes.get(part.lane)?.acknowledge(part, via, nowMs)
+
+        // A stream's round trip consists mostly of the wait behind its other data.
+        if (via === 'relay' && roundTripMs !== undefined && part.lane !== 'streams') {
+          this.relayRoundTripMs = smoothed(this.relayRoundTripMs, roundTripMs)
+        }
+
+        return direct?.onAnswer(nowMs)
+      }
+
+      case 'datagram':
+        if (this.#options.received.addDatagram(part.number)) {
+          this.#effects.push({ kind: 'deliverDatagram', data: part.data.slice(), via })
         }
         return
 
-      case 'datagram':
-        return this.#sendDatagram(input.data, nowMs)
+      case 'ping':
+        return this.#enqueue(via, 'control', [{ kind: 'pong', sentAt: part.sentAt }])
 
-      case 'frame':
-        return this.#receiveFrame(input.path, input.bytes, nowMs)
-
-      case 'pathUp':
-        return this.#onPathUp(input, nowMs)
-
-      case 'pathDown':
-        return this.#onPathDown(input.path)
-
-      case 'verdict':
-        return this.#incoming.applyVerdict(input.ticket, input.rejection, this.#path)
-
-      case 'consumed':
-        // The application has read these bytes, so the peer may send that much more.
-        return this.#incoming.release(input.lane, input.bytes, this.#path)
-
-      case 'abandon':
-        return this.#giveUp('abandoned', (sending) => sending.abandon())
-
-      case 'withdraw':
-        return this.#giveUp('withdrawn', (sending) => sending.withdraw(input.rooms))
-
-      case 'wake':
-        return // `#advance` does whatever has become due.
-    }
-  }
-
-  /** Runs after every input to choose the path, expire messages, and send whatever is due. */
-  #advance(nowMs: number): void {
-    const hasGoneSilent = this.#monitor?.advance(nowMs)
-    if (hasGoneSilent) {
-      this.#emit({ kind: 'directSilent' })
-    }
-
-    const pings = this.#monitor?.takeDuePings(this.#isRelayUp, nowMs) ?? []
-    for (const { path, token } of pings) {
-      this.#transmit(path, 'control', { kind: 'linkPing', token })
-    }
-
-    this.#choosePath()
-
-    // If this input has delivered a message, the host's verdict usually follows at once. We leave
-    // the acknowledgements for that next input, so that they can carry the verdict.
-    const expectsVerdict = this.#effects.some(
-      (effect) => effect.kind === 'deliver' && this.#incoming.hasVerdicts(effect.lane),
-    )
-
-    for (const lane of LANES) {
-      const sending = this.#sendingLanes[lane]
-      if (sending !== undefined) {
-        for (const { sendId } of sending.expire(nowMs)) {
-          this.#emit({ kind: 'settled', sendId, outcome: 'timeout' })
-        }
-
-        this.#sendFragments(sending, nowMs)
-      }
-
-      if (!expectsVerdict) {
-        this.#incoming.sendAckIfDue(lane, nowMs)
-      }
-    }
-  }
-
-  // ---- paths ------------------------------------------------------------------------------------
-
-  #onPathUp(input: PathUpInput, nowMs: number): void {
-    if (input.path === 'direct') {
-      this.#monitor = input.monitor
-      this.#monitor.onOpen(nowMs)
-      return
-    }
-
-    this.#isRelayUp = true
-
-    // In a large room, the handshake that opened this relay may have been slow, and the input has
-    // its round trip. Our waiting messages will be as slow, so their resend timers start from it.
-    // It includes time in a queue, so we do not record it as the relay's own round trip.
-    if (input.roundTripMs !== undefined) {
-      for (const sending of Object.values(this.#sendingLanes)) {
-        sending.timer.addSample(input.roundTripMs)
-      }
-    }
-  }
-
-  #onPathDown(path: PathName): void {
-    if (path === 'relay') {
-      this.#isRelayUp = false
-    } else {
-      this.#monitor?.onClose()
-    }
-  }
-
-  #choosePath(): void {
-    const relayIfUp = this.#isRelayUp ? 'relay' : undefined
-    const path = this.#monitor?.prefersDirect(this.#isRelayUp) ? 'direct' : relayIfUp
-    if (path !== this.#path) {
-      this.#path = path
-      this.#emit({ kind: 'pathChanged', path })
-    }
-
-    const isDirectAlive = this.#monitor?.isDirectAlive === true
-    if (isDirectAlive !== this.#isDirectAlive) {
-      this.#isDirectAlive = isDirectAlive
-      this.#emit({ kind: 'directChanged' })
-    }
-  }
-
-  // ---- frames from the peer ---------------------------------------------------------------------
-
-  #receiveFrame(path: PathName, bytes: Uint8Array, nowMs: number): void {
-    const frame = tryDecode(bytes)
-    const hasBecomeResponsive = this.#monitor?.receive(path, frame, nowMs)
-    if (hasBecomeResponsive) {
-      this.#emit({ kind: 'directResponsive' })
-    }
-
-    switch (frame?.kind) {
-      case 'linkData':
-        return this.#receiveData(frame, path)
-
-      case 'linkAck':
-        return this.#receiveAck(frame, path, nowMs)
-
-      case 'linkDatagram':
-        return this.#receiveDatagram(frame, path)
-
-      case 'linkPing':
-        return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
-
-      case 'linkPong':
-        return this.#recordRoundTrip(path, this.#monitor?.matchPong(path, frame.token, nowMs))
-
-      case undefined:
-        return this.#emit({ kind: 'drop', reason: 'malformed' })
-
-      default:
-        return this.#emit({ kind: 'drop', reason: 'unexpected' })
-    }
-  }
-
-  /** On the direct path, datagrams are wrapped for error correction (datagrams.ts). */
-  #receiveDatagram(frame: FrameOf<'linkDatagram'>, path: PathName): void {
-    if (path === 'relay') {
-      return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
-    }
-
-    // A `report` tells the peer how many copies of each datagram it should send from now on.
-    const { data, report } = this.#monitor?.datagrams.unpack(frame.data) ?? {}
-    if (report !== undefined) {
-      this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
-    }
-
-    if (data !== undefined) {
-      this.#emit({ kind: 'deliverDatagram', data, via: path })
-    }
-  }
-
-  #receiveData(frame: LinkDataFrame, path: PathName): void {
-    const { messages, drop } = this.#incoming.receive(frame, path)
-    if (drop !== undefined) {
-      this.#emit({ kind: 'drop', reason: drop })
-    }
-
-    for (const { data, seq } of messages) {
-      this.#emit({
-        kind: 'deliver',
-        lane: frame.lane,
-        data,
-        via: path,
-        // The host hands this back with its verdict.
-        ticket: { lane: frame.lane, epoch: frame.epoch, seq },
-      })
-    }
-  }
-
-  /**
-   * Sends an acknowledgement on the path that the data took, unless that has closed in the
-   * meantime. Returns false if no path is up.
-   */
-  #transmitAck(frame: FrameOf<'linkAck'>, dataPath: PathName): boolean {
-    const isPathUp = dataPath === 'direct' ? this.#monitor?.isDirectUp : this.#isRelayUp
-    const path = isPathUp ? dataPath : this.#path
-    if (path === undefined) {
-      return false
-    }
-
-    // On the `bulk` channel, it would wait behind our own stream data.
-    this.#transmit(path, 'control', frame)
-    return true
-  }
-
-  /** Settles the messages that an acknowledgement covers, and measures the round trip. */
-  #receiveAck(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
-    if (frame.epoch !== this.#epoch) {
-      return this.#emit({ kind: 'drop', reason: 'stale' })
-    }
-
-    const sending = this.#getOrCreateLane(frame.lane)
-    const { acknowledged, roundTrip, drop } = sending.acknowledge(
-      frame.next,
-      frame.windowBytes,
-      nowMs,
-    )
-    if (drop === undefined) {
-      const hasMoreInFlight = this.bytesInFlight > 0
-      this.#monitor?.onAck(path, nowMs, hasMoreInFlight)
-    } else {
-      this.#emit({ kind: 'drop', reason: drop })
-    }
-
-    // Round-trip times on the streams lane are ignored, because they mostly consist of time spent
-    // behind other stream data.
-    if (roundTrip !== undefined && frame.lane !== 'streams') {
-      this.#recordRoundTrip(roundTrip.via, roundTrip.ms)
-    }
-
-    const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
-    for (const { message, seq, via } of acknowledged) {
-      // A message that has timed out or was cancelled is not reported again.
-      if (message.isGivenUp) {
-        continue
-      }
-
-      const { sendId } = message
-      const reason = rejections.get(seq)
-      this.#emit(
-        reason === undefined
-          ? { kind: 'settled', sendId, outcome: 'acknowledged', via }
-          : { kind: 'rejected', sendId, reason },
-      )
-    }
-  }
-
-  #recordRoundTrip(via: PathName, ms: number | undefined): void {
-    if (ms === undefined) {
-      return
-    }
-
-    if (via === 'direct') {
-      this.#monitor?.addSample(ms)
-    } else {
-      this.#relayRoundTripMs = smoothed(this.#relayRoundTripMs, ms)
+      case 'pong':
+        return direct?.onAnswer(nowMs, Math.max(0, nowMs - part.sentAt / TICKS_PER_MS))
     }
   }
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  #getOrCreateLane(lane: Lane): SendingLane {
-    this.#sendingLanes[lane] ??= new SendingLane(lane, this.#epoch, this.#settings)
-    return this.#sendingLanes[lane]
+  #flush(nowMs: number): void {
+    if (this.#needsKeys && this.#requestKeysAtMs <= nowMs) {
+      if (++this.#keyRequests > 1) {
+        this.#effects.push({ kind: 'overdue', isStalled: this.#keyRequests > RETRIES_PER_RELAY })
+      }
+
+      this.#postponeKeyRequest(nowMs)
+      this.#effects.push({ kind: 'requestKeys', via: this.via as PathName })
+    }
+
+    if (this.via === undefined) {
+      this.#datagrams = []
+    } else if (this.#canSeal) {
+      this.#enqueueDueParts(nowMs)
+      this.#transmit()
+    }
+
+    this.#outgoing.clear()
   }
 
-  #enqueue(input: SendInput): void {
-    const { lane, priority = 'normal' } = input
-    this.#getOrCreateLane(lane).push({ ...input, priority, sentBytes: 0, isGivenUp: false })
-  }
+  #enqueueDueParts(nowMs: number): void {
+    // This comes first, because it can find the direct carrier silent.
+    if (this.direct?.takePing(nowMs)) {
+      this.#enqueue('direct', 'control', [{ kind: 'ping', sentAt: toTicks(nowMs) }])
+    }
 
-  /** Settles the messages that `take` removes from each lane. */
-  #giveUp(
-    outcome: 'abandoned' | 'withdrawn',
-    take: (sending: SendingLane) => OutgoingMessage[],
-  ): void {
-    for (const sending of Object.values(this.#sendingLanes)) {
-      for (const { sendId } of take(sending)) {
-        this.#emit({ kind: 'settled', sendId, outcome })
+    const via = this.via as PathName
+
+    for (const lane of this.#options.received.lanes.values()) {
+      const ack = lane.takeAck()
+      if (ack !== undefined) {
+        const isStillUp = lane.via === 'direct' ? this.direct : this.#relayWindowBytes
+        this.#enqueue(isStillUp ? lane.via : via, 'control', [ack])
+      }
+    }
+
+    for (const name of LANES) {
+      this.#enqueueLane(name, nowMs)
+    }
+
+    for (const { data, untilMs } of this.#datagrams.splice(0)) {
+      if (nowMs < untilMs) {
+        const number = Math.max(this.#lastDatagram + 1, toTicks(nowMs))
+        this.#lastDatagram = number
+        this.#enqueue(via, 'datagram', [{ kind: 'datagram', number, data }])
+        this.direct?.onUsed(nowMs)
       }
     }
   }
 
-  #sendDatagram(data: Uint8Array, nowMs: number): void {
-    const path = this.#path
-    if (path === undefined) {
+  #enqueueLane(name: Lane, nowMs: number): void {
+    const lane = this.#lanes.get(name)
+    if (lane === undefined) {
       return
     }
 
-    // Only the direct path adds error correction.
-    const packer = path === 'direct' ? this.#monitor?.datagrams : undefined
-    const datagrams = packer?.pack(data, nowMs) ?? [data]
+    const { direct } = this
+    const isStreams = name === 'streams'
+    const staysDirect = isStreams && nowMs < (direct?.silentSinceMs ?? -NEVER) + STREAMS_PATIENCE_MS
+    const via = staysDirect ? 'direct' : (this.via as PathName)
 
-    for (const datagram of datagrams) {
-      const frame: LinkFrame = { kind: 'linkDatagram', data: datagram }
-      this.#monitor?.onSent(path, frame, nowMs)
-      this.#transmit(path, 'datagram', frame)
-    }
-  }
+    const isRelayed = via === 'relay'
+    const windowBytes = isRelayed ? (this.#relayWindowBytes as number) : NEVER
+    const roundTripMs = (isRelayed ? this.relayRoundTripMs : direct?.roundTripMs) ?? 0
 
-  /** Resends what may have been lost, and then sends as many new fragments as the window allows. */
-  #sendFragments(sending: SendingLane, nowMs: number): void {
-    const windowBytesMax = this.#windowBytesMax
-
-    // When the direct path goes silent, the other lanes move to the relay at once. The `streams`
-    // lane stays longer, because moving would make it resend a whole window of data.
-    const staysDirect = sending.lane === 'streams' && this.#monitor?.keepsStreams(nowMs)
-    const path = staysDirect ? 'direct' : this.#path
-
-    // The lane must also learn that there is no path, so that it stops its timer.
-    const framesForNewPath = sending.setPath(path, windowBytesMax, nowMs)
-    if (path === undefined) {
+    const retriesBefore = lane.retries
+    const parts = lane.take(via, windowBytes, roundTripMs, nowMs)
+    if (parts.length === 0) {
       return
     }
 
-    for (const frame of framesForNewPath) {
-      this.#transmitData(path, frame, nowMs)
+    direct?.onUsed(nowMs)
+    this.#enqueue(via, isStreams ? 'bulk' : 'control', parts)
+
+    if (lane.retries > retriesBefore) {
+      const isStalled = isRelayed && lane.retries > RETRIES_PER_RELAY
+      this.#effects.push({ kind: 'overdue', isStalled })
     }
 
-    if (hasPassed(sending.timer.dueAtMs, nowMs)) {
-      this.#emit({ kind: 'overdue' })
-    }
-
-    const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
-    for (const frame of sending.resend(path, roundTripMs, windowBytesMax, nowMs)) {
-      this.#transmitData(path, frame, nowMs)
-    }
-
-    // If nothing is acknowledged over the relay for a long time, the peer may be unable to decrypt
-    // our messages, so we tell the host.
-    if (sending.timer.takeUnanswered() && path === 'relay') {
-      this.#emit({ kind: 'unanswered' })
-    }
-
-    let frame = sending.nextFragment(path, windowBytesMax, nowMs)
-    while (frame !== undefined) {
-      this.#transmitData(path, frame, nowMs)
-      this.#sendRedundantCopies(sending, path)
-      frame = sending.nextFragment(path, windowBytesMax, nowMs)
+    const hasBothCarriers = !isRelayed && this.#relayWindowBytes !== undefined
+    if (name === 'messages' && hasBothCarriers && this.#options.settings.redundancy !== 'off') {
+      this.#enqueue('relay', 'control', lane.takeRedundant())
     }
   }
 
-  /**
-   * Called after a fragment has been sent. If it belongs to a critical message, this repeats it on
-   * the other path. The copies bypass `#transmitData`, so that `PathMonitor` does not wait for an
-   * acknowledgement on that path.
-   */
-  #sendRedundantCopies(sending: SendingLane, usedPath: PathName): void {
-    if (!this.#isRelayUp || this.#monitor === undefined) {
-      return
-    }
+  #enqueue(via: PathName, wanted: CarrierChannel, parts: readonly Part[]): void {
+    // A relay has only one channel.
+    const channel = via === 'direct' ? wanted : 'control'
+    const queue = this.#outgoing.get(via + channel) ?? { via, channel, parts: [] }
+    this.#outgoing.set(via + channel, queue)
 
-    const otherPath = usedPath === 'relay' ? 'direct' : 'relay'
-    for (const frame of this.#monitor.redundantCopies(sending)) {
-      this.#transmit(otherPath, CHANNEL_BY_LANE[frame.lane], frame)
+    for (const part of parts) {
+      queue.parts.push(part)
     }
   }
 
-  #transmitData(path: PathName, frame: LinkDataFrame, nowMs: number): void {
-    this.#monitor?.onSent(path, frame, nowMs)
-    this.#transmit(path, CHANNEL_BY_LANE[frame.lane], frame)
+  /** Packs the queued parts. A lost piece loses its whole packet, so datagrams do not share one. */
+  #transmit(): void {
+    for (const { via, channel, parts } of this.#outgoing.values()) {
+      let packet: Writer | undefined
+      const packets: Writer[] = []
+
+      for (const part of parts) {
+        const bytes = PART_HEADER_BYTES + sizeOfContent(part)
+
+        if (!packet || channel === 'datagram' || packet.length + bytes > PACKET_BYTES_MAX) {
+          packet = new Writer(bytes)
+          packets.push(packet)
+        }
+
+        PART.write(part, packet)
+      }
+
+      for (const writer of packets) {
+        this.#effects.push({ kind: 'transmit', via, channel, packet: writer.done() })
+      }
+    }
+  }
+}
+
+const TICKS_PER_MS = 1_024
+
+/**
+ * Fragments and datagrams are numbered from the time in these units. No link sends more than one per
+ * tick, so a new link begins above every earlier one, without having to remember them.
+ */
+function toTicks(nowMs: number): number {
+  return Math.floor(nowMs * TICKS_PER_MS)
+}
+
+function sizeOfContent(part: Part): number {
+  const REJECTION_BYTES = 9
+
+  if (part.kind === 'ack') {
+    return part.rejected.length * REJECTION_BYTES
   }
 
-  #transmit(path: PathName, channel: PathChannel, frame: LinkFrame): void {
-    this.#emit({ kind: 'transmit', path, channel, frame: encodeInPieces(frame) })
-  }
-
-  #emit(effect: LinkEffect): void {
-    this.#effects.push(effect)
-  }
+  return 'data' in part ? part.data.length : 0
 }

@@ -1,0 +1,199 @@
+// The receiving half of a lane. It puts fragments in order, drops repeats, and joins them into
+// messages. A message is *settled* when its receiver has accepted or rejected it, and only then is it
+// acknowledged. It counts against the sender's window until it has been read.
+
+import { concat } from '../base/bytes.ts'
+import type { PathName } from '../base/traffic.ts'
+import type { Rejection } from '../wire/frame-registry.ts'
+import type { Lane, PartOf } from './frames.ts'
+import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, WRAPPED_MESSAGE_BYTES_MAX } from './limits.ts'
+
+/** An honest sender never has more unsettled fragments than this, even if all are empty. */
+const FRAGMENTS_MAX = LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES
+
+/** An honest sender stops when the window closes, but may just have finished a large message. */
+const UNREAD_BYTES_MAX = WRAPPED_MESSAGE_BYTES_MAX + 2 * LINK_WINDOW_BYTES
+
+/** So many rejections fit into one acknowledgement. */
+const REJECTIONS_MAX = 1_000
+
+/** A whole message, and the number of its last fragment. */
+export interface IncomingMessage {
+  readonly number: number
+  readonly data: Uint8Array
+}
+
+export class IncomingLane {
+  readonly #lane: Lane
+
+  /** The first fragment that has not arrived. */
+  #missing = 0
+  /** The highest `base` that the sender has named. */
+  #base = 0
+  readonly #early = new Map<number, PartOf<'fragment'>>()
+  #earlyBytes = 0
+
+  /** The fragments of the incomplete message. Undefined if we lack its beginning. */
+  #pieces: Uint8Array[] | undefined
+  #pieceBytes = 0
+
+  /** Both are ordered by number. */
+  readonly #awaitingVerdict = new Set<number>()
+  readonly #rejected = new Map<number, Rejection>()
+  #unreadBytes = 0
+
+  /** Acknowledgements go back the way that the sender has last used. */
+  via: PathName = 'relay'
+  /** Set if the sender is waiting for an answer, even if we have no news. */
+  #token: number | undefined
+  #lastAck = { unsettled: 0, windowBytes: LINK_WINDOW_BYTES }
+
+  constructor(lane: Lane) {
+    this.#lane = lane
+  }
+
+  /** Returns the messages that are complete now, or undefined if the sender ignores its window. */
+  receive(part: PartOf<'fragment' | 'probe'>, via: PathName): IncomingMessage[] | undefined {
+    this.via = via
+    this.#skipTo(part.base)
+
+    if (part.kind === 'probe') {
+      this.#token = part.token
+    } else if (part.number < this.#missing) {
+      this.#token ??= 0 // Our acknowledgement may have been lost.
+    } else if (!this.#hasRoomFor(part)) {
+      return undefined
+    } else if (!this.#early.has(part.number)) {
+      // A view would keep its whole packet in memory for as long as it waits.
+      const mustWait = part.number > this.#missing
+      this.#early.set(part.number, mustWait ? { ...part, data: part.data.slice() } : part)
+      this.#earlyBytes += part.data.length
+    }
+
+    const messages: IncomingMessage[] = []
+    for (let next = this.#takeNext(); next !== undefined; next = this.#takeNext()) {
+      this.#append(next, messages)
+    }
+
+    return messages
+  }
+
+  /** Records the verdict on a message. */
+  settle(number: number, rejection: Rejection | undefined): void {
+    if (this.#awaitingVerdict.delete(number) && rejection !== undefined) {
+      this.#rejected.set(number, rejection)
+    }
+  }
+
+  /** The receiver has read a message of this size, so the sender may send that much more. */
+  release(bytes: number): void {
+    this.#unreadBytes -= bytes + LINK_OVERHEAD_BYTES
+  }
+
+  /** Returns an acknowledgement if the sender has asked for one, or if it lets the sender go on. */
+  takeAck(): PartOf<'ack'> | undefined {
+    const [firstUndecided = this.#missing] = this.#awaitingVerdict
+    const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.#unreadBytes)
+
+    const last = this.#lastAck
+    const hasReopened = windowBytes > last.windowBytes + LINK_WINDOW_BYTES / 4
+    const hasSettledMore = firstUndecided > Math.max(last.unsettled, this.#base)
+    if (this.#token === undefined && !hasSettledMore && !hasReopened) {
+      return undefined
+    }
+
+    const rejected = [...this.#rejected]
+      .filter(([number]) => number < firstUndecided)
+      .map(([number, reason]) => ({ number, reason }))
+      .sort((one, other) => one.number - other.number)
+    const [firstOmitted] = rejected.splice(REJECTIONS_MAX)
+
+    const token = this.#token ?? 0
+    const unsettled = firstOmitted?.number ?? firstUndecided
+    this.#token = undefined
+    this.#lastAck = { unsettled: firstUndecided, windowBytes }
+
+    const missing = this.#missing
+    return { kind: 'ack', lane: this.#lane, missing, unsettled, windowBytes, token, rejected }
+  }
+
+  /** Frees the fragments that are not in a whole message. The numbers stay, to recognize repeats. */
+  dropFragments(): void {
+    this.#early.clear()
+    this.#earlyBytes = 0
+    this.#pieces = undefined
+  }
+
+  /** Forgets what the sender no longer cares about, and stops waiting for what it has given up. */
+  #skipTo(base: number): void {
+    if (base <= this.#base) {
+      return
+    }
+
+    this.#base = base
+    if (base > this.#missing) {
+      this.#missing = base
+      this.#awaitingVerdict.clear()
+      this.dropFragments()
+    }
+
+    for (const number of this.#rejected.keys()) {
+      if (number < base) {
+        this.#rejected.delete(number)
+      }
+    }
+  }
+
+  #hasRoomFor({ number, data }: PartOf<'fragment'>): boolean {
+    const isEarly = number > this.#missing
+
+    return (
+      number < this.#base + FRAGMENTS_MAX &&
+      this.#unreadBytes <= UNREAD_BYTES_MAX &&
+      (!isEarly || this.#earlyBytes + data.length <= LINK_WINDOW_BYTES)
+    )
+  }
+
+  #takeNext(): PartOf<'fragment'> | undefined {
+    const fragment = this.#early.get(this.#missing)
+
+    if (fragment !== undefined) {
+      this.#early.delete(this.#missing++)
+      this.#earlyBytes -= fragment.data.length
+    }
+
+    return fragment
+  }
+
+  /** Adds a fragment to the incomplete message, and that to `messages` if this completes it. */
+  #append({ number, place, data }: PartOf<'fragment'>, messages: IncomingMessage[]): void {
+    // If the message before this one is incomplete, its sender has given it up.
+    if (place === 'first' || place === 'only') {
+      this.#pieces = []
+      this.#pieceBytes = 0
+    }
+
+    const isLast = place === 'last' || place === 'only'
+    this.#pieces?.push(isLast ? data : data.slice())
+    this.#pieceBytes += data.length + (isLast ? 0 : LINK_OVERHEAD_BYTES)
+
+    if (place === 'erased' || this.#pieceBytes > WRAPPED_MESSAGE_BYTES_MAX) {
+      this.#pieces = undefined
+    }
+
+    if (!isLast) {
+      return
+    }
+
+    if (this.#pieces === undefined) {
+      this.#rejected.set(number, 'unwanted')
+      return
+    }
+
+    const whole = concat(this.#pieces)
+    this.#pieces = undefined
+    this.#unreadBytes += whole.length + LINK_OVERHEAD_BYTES
+    this.#awaitingVerdict.add(number)
+    messages.push({ number, data: whole })
+  }
+}
