@@ -17,7 +17,7 @@ import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/pay
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
-  type ConnectedMember,
+  type Member,
   type Endpoint,
   packMember,
   RECORD_VERSION,
@@ -28,6 +28,7 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets } from './leased-sockets.ts'
+import { MemberRows } from './member-rows.ts'
 import { MemberOutbox } from './outbox.ts'
 import { ipHashOf, type Tags } from './socket-tags.ts'
 import type { Closure, SocketSettings } from './sockets.ts'
@@ -35,11 +36,9 @@ import type { Upgrade } from './upgrade.ts'
 
 /** A member and its socket. */
 export interface Connection {
-  readonly member: ConnectedMember
+  readonly member: Member
   readonly socket: WebSocket
   readonly outbox: MemberOutbox
-  /** The buffer into which `save` has last packed the member's record. It is kept for reuse. */
-  record: Uint8Array | undefined
 }
 
 interface ConnectionCallbacks {
@@ -55,14 +54,16 @@ interface ConnectionCallbacks {
 
 export class Connections implements MemberDirectory {
   readonly sockets: LeasedSockets<Connection>
+  readonly rows: MemberRows
   readonly #ctx: DurableObjectState
   readonly #bySlot = new Map<number, Connection>()
-  readonly #notes = new WeakMap<ConnectedMember, string>()
+  readonly #notes = new WeakMap<Member, string>()
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
-  readonly #lastSockets = new WeakMap<ConnectedMember, WebSocket>()
+  readonly #lastSockets = new WeakMap<Member, WebSocket>()
 
   constructor(ctx: DurableObjectState, env: SocketSettings, callbacks: ConnectionCallbacks) {
     this.#ctx = ctx
+    this.rows = new MemberRows(ctx.storage)
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
       version: RECORD_VERSION,
@@ -76,13 +77,13 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns undefined if the member has left. */
-  connectionOf(member: ConnectedMember): Connection | undefined {
+  connectionOf(member: Member): Connection | undefined {
     const connection = this.#bySlot.get(addressSlot(member.address))
     return connection?.member === member ? connection : undefined
   }
 
   /** Returns the connection in the member's slot, which adding the member would replace. */
-  findReplacedBy({ address }: ConnectedMember): Connection | undefined {
+  findReplacedBy({ address }: Member): Connection | undefined {
     return this.#bySlot.get(addressSlot(address))
   }
 
@@ -93,13 +94,13 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns the member at this address. */
-  at(address: number): ConnectedMember | undefined {
+  at(address: number): Member | undefined {
     const member = this.#findBySlot(addressSlot(address))?.member
     return member?.address === address ? member : undefined
   }
 
   /** Returns the peer's members, one for each of its tabs and devices. */
-  ofPeer(peer: Uint8Array): readonly ConnectedMember[] {
+  ofPeer(peer: Uint8Array): readonly Member[] {
     if (this.count === 0) {
       return []
     }
@@ -115,50 +116,54 @@ export class Connections implements MemberDirectory {
     return this.#bySlot.has(slot)
   }
 
-  *all(): Iterable<ConnectedMember> {
+  *all(): Iterable<Member> {
     for (const connection of this.sockets.all.values()) {
       yield connection.member
     }
   }
 
   /** Returns the time of the member's last ping, or of its join if that is later. */
-  lastPingMs(member: ConnectedMember): number {
+  lastPingMs(member: Member): number {
     const connection = this.connectionOf(member)
     const pingedAt = connection && this.#ctx.getWebSocketAutoResponseTimestamp(connection.socket)
     return Math.max(pingedAt?.getTime() ?? 0, member.joinedAtMs)
   }
 
-  unreadBytes(member: ConnectedMember): number {
+  unreadBytes(member: Member): number {
     return this.connectionOf(member)?.outbox.unreadBytes ?? 0
   }
 
   /** Returns the frame that announces the member's rights, or no bytes without access control. */
-  getAccessFrame(member: ConnectedMember): Uint8Array {
+  getAccessFrame(member: Member): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : encodeAccessFrame(member, lease)
   }
 
   /** Without access control, everyone may send. */
-  maySend(member: ConnectedMember): boolean {
+  maySend(member: Member): boolean {
     const lease = this.leaseOf(member)
     return lease === undefined || (lease.denied & DENIED.send) === 0
   }
 
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
-  getIpHash(member: ConnectedMember): string {
+  getIpHash(member: Member): string {
     return ipHashOf(this.#tagsOf(member)) ?? ''
+  }
+
+  loadAbsent(): Member[] {
+    return this.rows.load(this.sockets.fingerprint)
   }
 
   // ---- what the Worker has told us about a member
 
   /** Returns the member's time-limited rights, or undefined if the edge has no access control. */
-  leaseOf(member: ConnectedMember): Lease | undefined {
+  leaseOf(member: Member): Lease | undefined {
     const socket = this.connectionOf(member)?.socket
     return socket && this.sockets.leaseOf(socket)
   }
 
   /** Returns an empty string if the region is unknown, or the member has left. */
-  regionOf(member: ConnectedMember): Region | '' {
+  regionOf(member: Member): Region | '' {
     if (this.connectionOf(member) === undefined) {
       return ''
     }
@@ -168,7 +173,7 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns who pays for the member's writes. */
-  payerOf(member: ConnectedMember): Payer {
+  payerOf(member: Member): Payer {
     return fromStoredPayer(this.#tagsOf(member))
   }
 
@@ -176,7 +181,7 @@ export class Connections implements MemberDirectory {
    * Returns the tags of the member's socket, such as its region, IP hash and payer. This works even
    * after the member has left.
    */
-  #tagsOf(member: ConnectedMember): Tags {
+  #tagsOf(member: Member): Tags {
     const socket = this.#lastSockets.get(member)
     return socket === undefined ? {} : this.sockets.tagsOf(socket)
   }
@@ -184,10 +189,10 @@ export class Connections implements MemberDirectory {
   // ---- adding, saving and removing members
 
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
-  add(member: ConnectedMember, upgrade: Upgrade): Connection {
+  add(member: Member, upgrade: Upgrade): Connection {
     const previous = this.findReplacedBy(member)
     if (previous !== undefined) {
-      this.sockets.remove(previous.socket, 'superseded')
+      this.remove(previous, 'superseded')
     }
 
     const connection = this.#createConnection(member, upgrade.socket)
@@ -207,16 +212,15 @@ export class Connections implements MemberDirectory {
     this.sockets.remove(socket, code, retryAfterMs)
   }
 
-  save(connection: Connection): void {
-    connection.record = packMember(connection.member, connection.record)
-    this.sockets.save(connection.socket, [connection.record, this.noteOf(connection.member)])
+  save({ member, socket }: Connection): void {
+    this.sockets.save(socket, [packMember(member), this.noteOf(member)])
   }
 
-  noteOf(member: ConnectedMember): string | undefined {
+  noteOf(member: Member): string | undefined {
     return this.#notes.get(member)
   }
 
-  saveNote(member: ConnectedMember, note: string): void {
+  saveNote(member: Member, note: string): void {
     const connection = this.connectionOf(member)
     if (connection === undefined) {
       return
@@ -255,10 +259,16 @@ export class Connections implements MemberDirectory {
     return socket && this.sockets.getState(socket)
   }
 
-  #createConnection(member: ConnectedMember, socket: WebSocket): Connection {
-    const connection = { member, socket, outbox: new MemberOutbox(socket), record: undefined }
+  #createConnection(member: Member, socket: WebSocket): Connection {
+    const connection = { member, socket, outbox: new MemberOutbox(socket) }
 
-    this.#bySlot.set(addressSlot(member.address), connection)
+    // A socket whose close event was still queued when we woke is restored late. Its slot may have
+    // a new member by then.
+    const slot = addressSlot(member.address)
+    if (!this.#bySlot.has(slot)) {
+      this.#bySlot.set(slot, connection)
+    }
+
     this.#lastSockets.set(member, socket)
     return connection
   }

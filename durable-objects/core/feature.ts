@@ -13,7 +13,7 @@ import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
-import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
@@ -108,22 +108,22 @@ export interface ObservedRoom extends SocketHost {
    * the edge's settings. Observers receive no `remove` effect for those members.
    */
   droppedSocketsOnWake(): boolean
-  members(): Iterable<ConnectedMember>
+  members(): Iterable<Member>
   /** Returns the member's region, or an empty string if it is unknown. */
-  regionOf(member: ConnectedMember): Region | ''
+  regionOf(member: Member): Region | ''
   /**
    * Returns the member's note, even just after the member has left. A note is a short text that is
    * saved with the member's socket and survives hibernation. The monitoring feature uses it.
    */
-  noteOf(member: ConnectedMember): string | undefined
+  noteOf(member: Member): string | undefined
   /** Returns the budget to charge for the member's writes, even just after the member has left. */
-  payerOf(member: ConnectedMember): Payer
+  payerOf(member: Member): Payer
   /** The note must be ASCII, and at most 7 KiB long (`NOTE_LENGTH_MAX`). */
-  saveNote(member: ConnectedMember, note: string): void
+  saveNote(member: Member, note: string): void
   /** Bans whoever passes the test, including members that are reconnecting or have just left. */
   banWhere(isBanned: BanTest, refusal: Refusal): void
   /** This is undefined if the edge has no access control. */
-  leaseOf(member: ConnectedMember): Lease | undefined
+  leaseOf(member: Member): Lease | undefined
 }
 
 export interface RoomObserver {
@@ -133,7 +133,7 @@ export interface RoomObserver {
    * Called when a member sends a message to this feature. Returns a reason if the message is
    * dropped.
    */
-  onMemberMessage?(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined
+  onMemberMessage?(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined
   /** Returns undefined if the peer may join this room. */
   checkJoin?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined
   /** Called with data that another object of this feature sends to the room. */

@@ -36,6 +36,8 @@ export class FrameBatcher {
   readonly #waiting = new Set<Connection>()
   /** Those of them whose member's record has changed. */
   readonly #unsaved = new Set<Connection>()
+  /** The connections that have passed `UNREAD_BYTES_CEILING` during this event. */
+  readonly #overflowed = new Set<Connection>()
   #waitingSinceMs = 0
   #eventAtMs = 0
   #isTimerSet = false
@@ -94,6 +96,12 @@ export class FrameBatcher {
 
   /** Call this at the end of each event. It flushes, or schedules a flush if the room is busy. */
   end(): void {
+    // A disconnect is announced only now, so that it cannot overtake the event's earlier frames.
+    for (const connection of this.#overflowed) {
+      this.#overflowed.delete(connection)
+      this.#onOverflow(connection)
+    }
+
     if (this.#waiting.size === 0) {
       return
     }
@@ -115,6 +123,7 @@ export class FrameBatcher {
   flushBeforeClose(connection: Connection): void {
     this.#flush(connection)
     this.#unsaved.delete(connection)
+    this.#overflowed.delete(connection)
   }
 
   #enqueue(connection: Connection, frame: Uint8Array): void {
@@ -127,7 +136,7 @@ export class FrameBatcher {
     }
 
     if (outbox.unreadBytes > UNREAD_BYTES_CEILING) {
-      this.#onOverflow(connection)
+      this.#overflowed.add(connection)
     }
   }
 

@@ -129,6 +129,10 @@ export class HibernatingSockets<State> {
     }
   }
 
+  get fingerprint(): string {
+    return this.#staleCheck.fingerprint
+  }
+
   /** False if the sockets were admitted by a Worker whose settings differ from this object's. */
   get wereAdmittedUnderOwnSettings(): boolean {
     return this.#staleCheck.matchesOwnSettings

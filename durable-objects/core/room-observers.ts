@@ -4,7 +4,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
-import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { EdgeObject } from './edge-object.ts'
@@ -42,7 +42,7 @@ export class RoomObservers {
   }
 
   /** Hands a member's message to the feature that it names. Returns a reason if it is dropped. */
-  deliver(from: ConnectedMember, message: Uint8Array, nowMs: number): DropReason | undefined {
+  deliver(from: Member, message: Uint8Array, nowMs: number): DropReason | undefined {
     const decoded = tryDecodeFeatureMessage(message)
     const observer = decoded && this.#byFeature.get(decoded.feature)
     if (decoded === undefined || observer?.onMemberMessage === undefined) {

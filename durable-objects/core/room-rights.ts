@@ -8,7 +8,7 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { RoomInput } from '../../protocol/core/room/server/host-interface.ts'
-import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { type Connection, type Connections, encodeAccessFrame } from './connections.ts'
@@ -69,7 +69,7 @@ export class RoomRights {
 
   /** Bans the matching members, both the connected ones and those that have no socket right now. */
   banWhere(isBanned: BanTest, refusal: Refusal): void {
-    const connected: ConnectedMember[] = [...this.#connections.all()]
+    const connected: Member[] = [...this.#connections.all()]
     for (const member of connected) {
       if (isBanned(member.peer, this.#connections.leaseOf(member))) {
         this.#connections.sockets.bans.closePeer(member.peer, refusal)

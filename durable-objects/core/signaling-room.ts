@@ -1,6 +1,6 @@
 // The Durable Object behind a signaling room. It feeds socket events to the room's state machine
 // (protocol/core/room/server/machine.ts), performs the resulting effects, and shows them to the
-// features that observe the room. All state is kept with the sockets, so nothing goes to storage.
+// features that observe the room. Only the members without a socket are kept in storage.
 //
 // A peer is a *member* of the room once for each of its tabs. The machine knows only members, and a
 // *connection* pairs a member with its socket. If the edge has access control, each socket also has
@@ -24,13 +24,13 @@ import type {
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import type { ConnectedMember, Endpoint } from '../../protocol/core/room/server/member.ts'
+import type { Member, Endpoint } from '../../protocol/core/room/server/member.ts'
+import { lastActivityMs } from '../../protocol/core/room/server/roster.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
-import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
+import { type Connection, Connections } from './connections.ts'
 import type { Refusal } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
-import { KeepAwake } from './keep-awake.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
 import { createObservedRoom } from './observed-room.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
@@ -52,12 +52,11 @@ export class SignalingRoom extends SocketObject<Settings> {
   protected readonly className = 'SignalingRoom'
   protected readonly sockets: LeasedSockets<Connection>
   readonly #connections: Connections
-  readonly #machine: RoomMachine
+  #machine: RoomMachine
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
   readonly #rights: RoomRights
   readonly #observers = new RoomObservers()
-  readonly #keepAwake = new KeepAwake()
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
@@ -72,11 +71,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
     this.sockets = this.#connections.sockets
 
-    // A group is a hidden room in which the peers of a mesh find each other.
-    const isGroup = (ctx.id.name ?? '').startsWith(
-      roomObjectName(this.sockets.network, GROUP_PREFIX),
-    )
-    this.#machine = new RoomMachine(this.#connections, readConfig(env), { isGroup })
+    this.#machine = this.#createMachine()
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
       this.#dispatch({ kind: 'slowReader', member: connection.member }),
     )
@@ -85,6 +80,13 @@ export class SignalingRoom extends SocketObject<Settings> {
       this.#dispatch(input),
     )
     this.#observers.attachTo(createObservedRoom(ctx, env, this.#connections, this.#rights))
+  }
+
+  #createMachine(): RoomMachine {
+    // A group is a hidden room in which the peers of a mesh find each other.
+    const groupPrefix = roomObjectName(this.sockets.network, GROUP_PREFIX)
+    const isGroup = (this.ctx.id.name ?? '').startsWith(groupPrefix)
+    return new RoomMachine(this.#connections, readConfig(this.env), { isGroup })
   }
 
   // ---- socket events ----------------------------------------------------------------------------
@@ -100,7 +102,15 @@ export class SignalingRoom extends SocketObject<Settings> {
       return BAD_REQUEST
     }
 
-    if (!this.sockets.tryAdmit(upgrade.caller)) {
+    // A client that was admitted under other settings closes all sockets. The room then also has to
+    // forget the members that had none.
+    const { fingerprint } = this.sockets
+    const isAdmitted = this.sockets.tryAdmit(upgrade.caller)
+    if (this.sockets.fingerprint !== fingerprint) {
+      this.#machine = this.#createMachine()
+    }
+
+    if (!isAdmitted) {
       return BUSY
     }
 
@@ -109,9 +119,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       return refusal
     }
 
-    const access = lease && encodeAccessFrame(join, lease)
-    const ipAllowance = this.#getIpAllowance(upgrade)
-    this.#dispatchJoin({ kind: 'join', join, access, source: ipAllowance }, upgrade)
+    this.#dispatchJoin({ kind: 'join', join, source: this.#getIpAllowance(upgrade) }, upgrade)
     return undefined
   }
 
@@ -156,6 +164,21 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
+  override async alarm(): Promise<void> {
+    this.sockets.closeExpired()
+
+    let cleared: Promise<void> | undefined
+    this.#run({ kind: 'alarm' }, (effect, nowMs) => {
+      if (effect.kind === 'clearStorage') {
+        cleared = this.#connections.rows.clear()
+      } else {
+        this.#perform(effect, nowMs)
+      }
+    })
+
+    await cleared
+  }
+
   // ---- calls from the Worker --------------------------------------------------------------------
 
   /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
@@ -170,12 +193,9 @@ export class SignalingRoom extends SocketObject<Settings> {
     const connections = this.#connections
     const silentBeforeMs = Date.now() - readConfig(this.env).presenceTimeoutMs
 
-    const isLive = (member: ConnectedMember) =>
-      Math.max(member.activeAtMs, connections.lastPingMs(member)) >= silentBeforeMs
-
     return [...connections.all()]
-      .filter(isLive)
-      .sort((one, other) => one.connectedAtMs - other.connectedAtMs)
+      .filter((member) => lastActivityMs(connections, member) >= silentBeforeMs)
+      .sort((one, other) => one.changedAtMs - other.changedAtMs)
       .map((member) => ({
         peer: member.peer,
         user: connections.leaseOf(member)?.user ?? NO_USER_JSON,
@@ -232,7 +252,6 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     this.#observers.notify(effects, nowMs)
-    this.#keepAwake.until(this.#machine.awakeUntilMs, nowMs)
   }
 
   /** A member's connection may be gone by now, and effects for that member are then skipped. */
@@ -280,6 +299,15 @@ export class SignalingRoom extends SocketObject<Settings> {
         return
       }
 
+      case 'putRow':
+        return this.#connections.rows.put(effect.address, this.sockets.fingerprint, effect.record)
+
+      case 'deleteRow':
+        return this.#connections.rows.delete(effect.address)
+
+      case 'setAlarm':
+        return this.#connections.rows.setAlarm(effect.atMs)
+
       case 'checkBan':
         return this.ctx.waitUntil(this.sockets.bans.closePeerIfBanned(effect.peer))
 
@@ -294,7 +322,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  #addMember(member: ConnectedMember, upgrade: Upgrade): void {
+  #addMember(member: Member, upgrade: Upgrade): void {
     // A member that resumes may still have its previous socket, which `add` is about to close. We
     // first send the frames that were queued for that socket.
     const previous = this.#connections.findReplacedBy(member)
@@ -316,7 +344,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** Renews a member's pass, the short-lived credential that proves its peer id to the edge. */
-  async #renewPass(member: ConnectedMember): Promise<void> {
+  async #renewPass(member: Member): Promise<void> {
     // During a deployment, the Worker that admitted this member may have had other settings, such
     // as another PASS_SECRET. We must not vouch for the member under ours, so it gets no new pass.
     if (!this.sockets.wereAdmittedUnderOwnSettings) {
@@ -345,7 +373,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
-  #deliverToFeature(from: ConnectedMember, message: Uint8Array, nowMs: number): void {
+  #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
     const reason = this.#observers.deliver(from, message, nowMs)
     if (reason === undefined) {
       return

@@ -14,7 +14,6 @@ const UNDELIVERED_REASONS: ReadonlySet<DropReason> = new Set<DropReason>([
 /** Frames that the room relays from one member to others. */
 const RELAYED_FRAMES: ReadonlySet<number | undefined> = new Set([
   FRAME.relay,
-  FRAME.signal,
   FRAME.broadcast,
   FRAME.logged,
 ])

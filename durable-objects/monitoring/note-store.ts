@@ -2,7 +2,7 @@
 // sockets, which need no storage. Each attachment has a JSON *note* with what that member last
 // reported, and the first member's note also holds the state of the room.
 
-import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import type { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { encodeNote, type Note } from '../../protocol/monitoring/room-state.ts'
 import type { ObservedRoom } from '../core/feature.ts'
@@ -25,7 +25,7 @@ export class NoteStore {
   }
 
   /** Gives the monitor back what was saved in the member's socket. */
-  restore(member: ConnectedMember): void {
+  restore(member: Member): void {
     const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
     this.#monitor.restoreNote(member.address, note)
   }
@@ -49,7 +49,7 @@ export class NoteStore {
   }
 
   /** Saves what a member has reported, and also the state of the room. */
-  saveMemberAndRoom(member: ConnectedMember): void {
+  saveMemberAndRoom(member: Member): void {
     // The first member's note is written together with the state of the room.
     const [first] = this.#room.members()
     if (member !== first) {

@@ -14,7 +14,7 @@ import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { SourceId, SourceState } from '../../protocol/core/edge/metrics.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
-import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
 import type { RegionName } from '../../protocol/monitoring/room-detail.ts'
@@ -72,7 +72,7 @@ class RoomReporter implements RoomObserver {
   // ---- messages from members --------------------------------------------------------------------
 
   /** Returns a reason if the message is dropped. */
-  onMemberMessage(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined {
+  onMemberMessage(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined {
     const condition = tryDecodeCondition(bytes)
     if (condition !== undefined) {
       return this.#receiveCondition(from, condition, nowMs)
@@ -81,7 +81,7 @@ class RoomReporter implements RoomObserver {
     return this.#receiveReport(from, bytes, nowMs)
   }
 
-  #receiveReport(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined {
+  #receiveReport(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined {
     // Telemetry is the optional part of a report: trace spans, and links to peers in other rooms.
     const report = tryDecodeReport(bytes)
     const telemetry = report?.telemetry ? tryDecodeTelemetry(report.telemetry) : NO_TELEMETRY
@@ -106,7 +106,7 @@ class RoomReporter implements RoomObserver {
   }
 
   #receiveCondition(
-    from: ConnectedMember,
+    from: Member,
     condition: Condition,
     nowMs: number,
   ): DropReason | undefined {
@@ -136,7 +136,7 @@ class RoomReporter implements RoomObserver {
       return
     }
 
-    let causeOfUpload: ConnectedMember | undefined
+    let causeOfUpload: Member | undefined
     let haveCountsChanged = false
 
     for (const effect of effects) {
@@ -177,7 +177,7 @@ class RoomReporter implements RoomObserver {
 
   // ---- uploads ----------------------------------------------------------------------------------
 
-  #scheduleUpload(causedBy: ConnectedMember): void {
+  #scheduleUpload(causedBy: Member): void {
     const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
     const payer = this.#room.payerOf(causedBy)
     this.#uploader.scheduleReport(payer, weight)
@@ -207,12 +207,12 @@ class RoomReporter implements RoomObserver {
   }
 
   /** On an edge with access control, each socket has a lease with its user's access as JSON. */
-  #readUserId(member: ConnectedMember): string | undefined {
+  #readUserId(member: Member): string | undefined {
     const access: Access = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
     return access.userId
   }
 
-  #getRegion(member: ConnectedMember): RegionName {
+  #getRegion(member: Member): RegionName {
     return this.#room.regionOf(member) || 'unknown'
   }
 }

@@ -18,7 +18,7 @@ export interface Write {
 
 /**
  * A term is the edge's time at which a host connected, and the edge lets it run this far ahead of
- * its clock (protocol/core/room/server/room-state.ts). A term beyond that has been forged.
+ * its clock (protocol/core/room/server/limits.ts). A term beyond that has been forged.
  */
 const TERM_LEAD_MAX_MS = 60_000
 

@@ -13,7 +13,7 @@ import type {
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import {
-  type ConnectedMember,
+  type Member,
   packMember,
   unpackMember,
 } from '../../protocol/core/room/server/member.ts'
@@ -37,7 +37,7 @@ export interface RoomSocketPort {
 }
 
 interface Connection {
-  member: ConnectedMember
+  member: Member
   readonly socket: RoomSocketPort
   attachment: Uint8Array
   lastPingMs: number
@@ -145,12 +145,12 @@ export class RoomHost implements MemberDirectory {
     return this.#connections.size
   }
 
-  at(address: number): ConnectedMember | undefined {
+  at(address: number): Member | undefined {
     const member = this.#bySlot.get(addressSlot(address))?.member
     return member?.address === address ? member : undefined
   }
 
-  ofPeer(peer: Uint8Array): readonly ConnectedMember[] {
+  ofPeer(peer: Uint8Array): readonly Member[] {
     return [...this.all()].filter((member) => equalBytes(member.peer, peer))
   }
 
@@ -158,17 +158,17 @@ export class RoomHost implements MemberDirectory {
     return this.#bySlot.has(slot)
   }
 
-  *all(): Iterable<ConnectedMember> {
+  *all(): Iterable<Member> {
     for (const connection of this.#connections.values()) {
       yield connection.member
     }
   }
 
-  lastPingMs(member: ConnectedMember): number {
+  lastPingMs(member: Member): number {
     return Math.max(this.#findConnection(member)?.lastPingMs ?? 0, member.joinedAtMs)
   }
 
-  unreadBytes(member: ConnectedMember): number {
+  unreadBytes(member: Member): number {
     return this.#findConnection(member)?.unreadBytes ?? 0
   }
 
@@ -274,7 +274,7 @@ export class RoomHost implements MemberDirectory {
     }
   }
 
-  #add(member: ConnectedMember, socket: RoomSocketPort): void {
+  #add(member: Member, socket: RoomSocketPort): void {
     const replaced = this.#bySlot.get(addressSlot(member.address))
     if (replaced !== undefined) {
       this.#remove(replaced)
@@ -298,7 +298,7 @@ export class RoomHost implements MemberDirectory {
     this.#bySlot.delete(addressSlot(connection.member.address))
   }
 
-  #findConnection(member: ConnectedMember): Connection | undefined {
+  #findConnection(member: Member): Connection | undefined {
     const connection = this.#bySlot.get(addressSlot(member.address))
     return connection?.member === member ? connection : undefined
   }

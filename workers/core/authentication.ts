@@ -23,6 +23,7 @@ import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import {
   offeredJoin,
   offeredPass,
+  offersJoin,
   offersWaypost,
 } from '../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from './access/authorization.ts'
@@ -64,6 +65,12 @@ const PASS_ERROR_MESSAGES = {
 } as const
 
 type PassErrorCode = keyof typeof PASS_ERROR_MESSAGES
+
+const INVALID_JOIN: RequestRefusal = {
+  status: 400,
+  code: 'bad-request',
+  message: 'the upgrade offers no valid join',
+}
 
 /** The lengths of a pass request in base64url. */
 const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].map((bytes) =>
@@ -113,7 +120,8 @@ export async function authenticateSocket(
 
   const { pass: passText, token } = splitCredentials(offeredPass(offered) ?? '')
   if (room === undefined) {
-    return authenticate(c, passText, token, owner)
+    const hasInvalidJoin = offersJoin(offered) && offeredJoin(offered) === undefined
+    return hasInvalidJoin ? INVALID_JOIN : authenticate(c, passText, token, owner)
   }
 
   return authenticateJoin(c, room, passText, token)
@@ -131,7 +139,7 @@ async function authenticateJoin(
 ): Promise<AuthenticatedPeer | RequestRefusal> {
   const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   if (join === undefined) {
-    return { status: 400, code: 'bad-request', message: 'the upgrade offers no valid join' }
+    return INVALID_JOIN
   }
 
   // The client's join frame holds its session secret. We replace that with the session id derived

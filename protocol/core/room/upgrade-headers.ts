@@ -12,6 +12,7 @@ import { fromBase64url } from '../base/encoding.ts'
 import {
   JOIN_SUBPROTOCOL_PREFIX,
   PASS_SUBPROTOCOL_PREFIX,
+  SESSION_BYTES,
   SUBPROTOCOL,
 } from '../wire/frame-registry.ts'
 import { type JoinFrame, tryDecode } from '../wire/frames.ts'
@@ -32,6 +33,13 @@ export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 /** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
 
+/** A session secret has 16 random bytes, and may end with a public key (../identity/keys.ts). */
+const SESSION_SECRET_BYTES_MAX = SESSION_BYTES + 32
+
+export function offersJoin(header: SubprotocolHeader): boolean {
+  return valuesWithPrefix(header, JOIN_SUBPROTOCOL_PREFIX).length > 0
+}
+
 /** Returns undefined if the client offers no join, or a malformed one. */
 export function offeredJoin(header: SubprotocolHeader): JoinFrame | undefined {
   const [encoded] = valuesWithPrefix(header, JOIN_SUBPROTOCOL_PREFIX)
@@ -41,7 +49,12 @@ export function offeredJoin(header: SubprotocolHeader): JoinFrame | undefined {
 
   const bytes = fromBase64url(encoded)
   const frame = bytes && tryDecode(bytes)
-  return frame?.kind === 'join' ? frame : undefined
+  if (frame?.kind !== 'join') {
+    return undefined
+  }
+
+  const { length } = frame.session
+  return length >= SESSION_BYTES && length <= SESSION_SECRET_BYTES_MAX ? frame : undefined
 }
 
 /** Returns undefined unless exactly one pass is offered. */

@@ -52,8 +52,8 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
  */
 function revokeMembership(c: EdgeContext): void {
   const { peer, session, membership } = c.get('join')
-  // `membership.position` is how far the client has read the room's log. It is 0 on a first join.
-  const hasBeenInRoom = membership !== undefined && membership.position > 0
+  // The position is 0 on a first join.
+  const hasBeenInRoom = membership !== undefined && membership.positionMs > 0
   if (hasBeenInRoom) {
     c.executionCtx.waitUntil(getRoom(c).revoke({ peer, session }))
   }

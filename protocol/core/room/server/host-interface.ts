@@ -1,36 +1,34 @@
 // The interface between the room's machine (machine.ts) and its host, which is the Durable Object
-// or the simulator. The host owns the sockets, feeds inputs to the machine, and performs its
-// effects.
-//
-// An *endpoint* is one running client of a peer, such as a tab. It is a *member* from its join to
-// its leave, and stays one for a while if it loses its socket. A *closed edge* admits only the
-// users that the application has authorized, each with a lease that lists its rights.
+// or a test. The host owns the sockets and the storage, feeds inputs to the machine, and performs
+// its effects. README.md defines the terms.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
-import type { ConnectedMember, Endpoint } from './member.ts'
+import type { Member, Endpoint } from './member.ts'
 
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface MemberDirectory {
   readonly count: number
   /** Looks up a member by its *address*, the number with which frames refer to it. */
-  at(address: number): ConnectedMember | undefined
+  at(address: number): Member | undefined
   /** The peer's connections: one for each of its tabs and devices. */
-  ofPeer(peer: Uint8Array): readonly ConnectedMember[]
+  ofPeer(peer: Uint8Array): readonly Member[]
   /** An address contains the number of the member's *slot*, which is reused after it has left. */
   isSlotTaken(slot: number): boolean
-  all(): Iterable<ConnectedMember>
+  all(): Iterable<Member>
   /** When the member last pinged. Joining counts as a ping. */
-  lastPingMs(member: ConnectedMember): number
+  lastPingMs(member: Member): number
   /** Bytes sent to the member that it has not yet reported as read. */
-  unreadBytes(member: ConnectedMember): number
+  unreadBytes(member: Member): number
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
-  getAccessFrame(member: ConnectedMember): Uint8Array
+  getAccessFrame(member: Member): Uint8Array
   /** False if the member's lease lacks the right to send. */
-  maySend(member: ConnectedMember): boolean
+  maySend(member: Member): boolean
   /** The hash of the member's IP address. Empty if there is no limit per IP address. */
-  getIpHash(member: ConnectedMember): string
+  getIpHash(member: Member): string
+  /** Reads the stored rows, which hold the members that have no socket. */
+  loadAbsent(): Member[]
 }
 
 /** The IP address that a join comes from. */
@@ -43,22 +41,14 @@ export interface IpAllowance {
 }
 
 export type RoomInput =
-  /**
-   * A socket requests to join. The Worker has already verified who it is. On a closed edge,
-   * `access` is the frame with its rights.
-   */
-  | {
-      readonly kind: 'join'
-      readonly join: JoinFrame
-      readonly access?: Uint8Array | undefined
-      readonly source?: IpAllowance | undefined
-    }
+  /** A socket requests to join. The Worker has already verified who it is. */
+  | { readonly kind: 'join'; readonly join: JoinFrame; readonly source?: IpAllowance | undefined }
   /** A member sent a binary message. The machine may write into `bytes`. */
-  | { readonly kind: 'message'; readonly from: ConnectedMember; readonly bytes: Uint8Array }
+  | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
-  | { readonly kind: 'text'; readonly from: ConnectedMember; readonly length: number }
+  | { readonly kind: 'text'; readonly from: Member; readonly length: number }
   /** A member's socket closed with this WebSocket close code. */
-  | { readonly kind: 'socketClosed'; readonly member: ConnectedMember; readonly code: number }
+  | { readonly kind: 'socketClosed'; readonly member: Member; readonly code: number }
   /** A peer was banned. Each of its sockets gets an `evict` input of its own. */
   | { readonly kind: 'ban'; readonly peer: Uint8Array }
   /**
@@ -69,57 +59,65 @@ export type RoomInput =
   /** The Worker has refused an endpoint that tried to reconnect. */
   | { readonly kind: 'reconnectRefused'; readonly endpoint: Endpoint }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
-  | { readonly kind: 'slowReader'; readonly member: ConnectedMember }
+  | { readonly kind: 'slowReader'; readonly member: Member }
   /**
    * Asks the room to remove a member, usually as `revoked`. The member is sent `code` and
    * `retryAfterMs` in a refusal frame, where 0 means that there is no time to retry at.
    */
   | {
       readonly kind: 'evict'
-      readonly member: ConnectedMember
+      readonly member: Member
       readonly code: RefusalCode
       readonly retryAfterMs: number
     }
+  /** The time of a `setAlarm` effect has come. */
+  | { readonly kind: 'alarm' }
 
 export type RoomEffect =
   /**
    * Make the joining socket the member's connection. If the member already has a socket, close the
    * old one.
    */
-  | { readonly kind: 'accept'; readonly member: ConnectedMember }
+  | { readonly kind: 'accept'; readonly member: Member }
   /** Send the joining socket a refusal, then close it. */
   | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
-  | { readonly kind: 'send'; readonly to: ConnectedMember; readonly frame: Uint8Array }
+  | { readonly kind: 'send'; readonly to: Member; readonly frame: Uint8Array }
   /**
    * Send the frame to all other members. If `lossy` is set, skip those that have too many unread
    * bytes.
    */
   | {
       readonly kind: 'sendAll'
-      readonly except: ConnectedMember | undefined
+      readonly except: Member | undefined
       readonly frame: Uint8Array
       readonly lossy: boolean
     }
   /** Remove the member's socket. With a `code`, send a refusal and close the socket. */
   | ({
       readonly kind: 'remove'
-      readonly member: ConnectedMember
+      readonly member: Member
       readonly reason: RemovalReason
     } & RemovalNotice)
   /** The member has reported that it has read this many more bytes. */
-  | { readonly kind: 'reduceUnread'; readonly member: ConnectedMember; readonly bytes: number }
+  | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Find out whether this peer is banned, and report a `ban` if so. */
   | { readonly kind: 'checkBan'; readonly peer: Uint8Array }
   /** Send the member a new pass, the ticket with which it opens its next socket. */
-  | { readonly kind: 'renewPass'; readonly member: ConnectedMember }
+  | { readonly kind: 'renewPass'; readonly member: Member }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | {
       readonly kind: 'featureMessage'
-      readonly from: ConnectedMember
+      readonly from: Member
       readonly message: Uint8Array
     }
   /** Write the member's record to its socket attachment. */
-  | { readonly kind: 'save'; readonly member: ConnectedMember }
+  | { readonly kind: 'save'; readonly member: Member }
+  /** Store the record of a member that has no socket, or replace it. */
+  | { readonly kind: 'putRow'; readonly address: number; readonly record: Uint8Array }
+  | { readonly kind: 'deleteRow'; readonly address: number }
+  | { readonly kind: 'setAlarm'; readonly atMs: number }
+  /** No row is left, so free the storage itself. This only follows an `alarm`. */
+  | { readonly kind: 'clearStorage' }
   /** Count dropped input in the metrics. */
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
 

@@ -1,9 +1,5 @@
-// Limits of a signaling room: its size, its members' send rates, and its timeouts.
-//
-// The *log* is the room's short history of joins, leaves and reliable frames, which is replayed to
-// members that reconnect. An *attachment* is the data that Cloudflare keeps with a socket while the
-// room hibernates. A *sweep* is a frame with which a member prompts the room to look for silent
-// members, because the room has no timers.
+// Limits of a signaling room: its size, its members' send rates, and its timeouts. README.md
+// defines the terms.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
@@ -36,53 +32,58 @@ export const CONNECTIONS_OF_PEER_MAX = 16
 export const METADATA_BYTES_MAX = 1_088
 
 /**
- * Maximum size of the hello (the first handshake message) in a join. A real hello has 1,262 bytes.
- * Small rooms forward the hello to their members without storing it. A larger hello is refused as
- * `too-large`.
+ * Maximum size of the hello in a join. Small rooms forward it to their members without storing it.
+ * A larger hello is refused as `too-large`.
  */
 export const HELLO_BYTES_MAX = 1_536
 
 /** Maximum size of a member's credentials. Larger ones are refused as `too-large`. */
-export const CREDENTIALS_BYTES_MAX = 128
+export const CREDENTIALS_BYTES_MAX = 224
 
-// ---- the log ------------------------------------------------------------------------------------
+// ---- what the room remembers --------------------------------------------------------------------
 
 /**
- * How long the log keeps an entry. By default, a silent member loses its place after about 45 s
- * (see `PRESENCE_TIMEOUT_MS`), and this is twice as long. A member that returns later sees a gap.
+ * How long the room keeps an appended frame, and the record of a member that has left. By default,
+ * a silent member loses its place after about 45 s (see `PRESENCE_TIMEOUT_MS`), and this is twice
+ * as long.
  */
 export const LOG_RETENTION_MS = 90_000
 
-/**
- * Maximum size of the log in memory, which is enough for 3,000 chat messages. Beyond it, the peer
- * that occupies most of the log loses its oldest frames.
- */
-export const LOG_BYTES_MAX = MIB
+/** Maximum size of one member's tail in memory. It has room for two frames of the largest size. */
+export const TAIL_BYTES_MAX = 128 * KIB
 
 /**
- * Maximum size of a *share*: the part of the room's state that one socket stores (shares.ts). An
- * attachment has 16 KiB, of which the member's own data and the room's metrics can take about half.
- * What fits into no attachment stays in memory only.
+ * Maximum size of all tails together. With the roster of a full room, a replay of this size stays
+ * below `UNREAD_BYTES_CEILING`.
  */
-export const SHARE_BYTES_MAX = 6 * KIB
+export const ROOM_TAILS_BYTES_MAX = 2 * MIB
+
+/**
+ * How much of a tail survives hibernation. An attachment has 16 KiB, of which the member's other
+ * data and the room's metrics can take the rest.
+ */
+export const SAVED_TAIL_BYTES_MAX = 6 * KIB
+
+/**
+ * A row holds the member's whole tail, because nobody can ask a member that has left for a frame.
+ * Beyond this many rows, it holds only as much as an attachment, which bounds what waking reads.
+ */
+export const WHOLE_TAIL_ROWS_MAX = 32
+
+/** Maximum number of records of members that have left. Whoever misses an evicted one has a gap. */
+export const LEFT_MEMBERS_MAX = 256
+
+/**
+ * How far ahead of the clock we believe the position in a join. This covers the difference between
+ * two servers' clocks, and bounds what a false position can do.
+ */
+export const TIME_LEAD_MAX_MS = 60_000
 
 /** Maximum length of a *note*: the ASCII text in an attachment that holds the room's metrics. */
 export const NOTE_LENGTH_MAX = 7 * KIB
 
-/**
- * When its log reaches this position, the room starts a new one, and clients recover as from a
- * restart. Positions have 32 bits, and the margin allows for the entries that one input can add.
- */
-export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
-
-/** How many bytes the room replays to one peer. Beyond that, its connections see a gap. */
-export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_BYTES_MAX }
-
-/**
- * How often a peer without the right to send may append to the log. It may only announce new room
- * keys, for which an honest connection needs a fifth of this rate.
- */
-export const READ_ONLY_APPEND_RATE: Rate = { perSecond: 1, burst: 10 }
+/** How many bytes the room replays to one peer. Beyond that, its connections get no replay. */
+export const REPLAY_RATE: Rate = { perSecond: MIB / 2, burst: 4 * MIB }
 
 /**
  * Maximum number of members in an `awaiting` frame, which is what fits into one message. With that
@@ -192,15 +193,14 @@ export const REFUSAL_RATE: Rate = { perSecond: 50, burst: 250 }
 /**
  * Maximum number of bytes that the room has sent to a member, and that the member has not yet
  * reported as read. Cloudflare buffers without limit for a slow socket, so the room needs its own
- * bound. Beyond this limit, messages to the member are dropped, and the sender of a relayed message
- * gets `undeliverable`.
+ * bound. Beyond this limit, relayed and unreliable frames to the member are dropped.
  */
 export const UNREAD_BYTES_MAX = 4 * MIB
 
 /**
- * The log and the roster's changes are still sent to a slow reader until its unread bytes reach
- * this higher limit. Beyond that, the socket is closed as `slow-reader`, and the member resumes on
- * a new one.
+ * Appended frames and the roster's changes are still sent to a slow reader until its unread bytes
+ * reach this higher limit. Beyond that, the socket is closed as `slow-reader`, and the member
+ * resumes on a new one.
  */
 export const UNREAD_BYTES_CEILING = 5 * MIB
 

@@ -1,58 +1,69 @@
-// Decides what happens in a signaling room: who joins, who leaves, and where each message goes.
-//
-// This file restores the room's state and dispatches the inputs. joins.ts, leaves.ts and
-// member-messages.ts handle them.
-//
-// The room's *log* holds its recent joins, leaves and reliable (*appended*) frames, so that members
-// which reconnect can replay them. An *address* is the number by which frames refer to a member.
+// Decides what happens in a signaling room. This file dispatches the inputs, charges each message
+// to its sender's rate limits, and forwards frames. Whatever needs all members is in roster.ts, so
+// that relaying a frame loads just two of them after hibernation, even in a room of 1,000.
+// README.md defines the terms.
 //
 // Invariants
 // 1. A member is one connection of a peer, identified by its peer id and session. A new socket with
-//    the same session continues the membership, also after the old one was lost.
-// 2. An address belongs to one session for as long as that session is a member. Frames to any other
-//    address, and to a member that is reconnecting, are undeliverable.
-// 3. Joins, leaves and appended frames have consecutive positions in one log. A socket receives
-//    every entry after its welcome, in order, or is closed.
+//    the same session and credentials continues the membership, also after the old one was lost.
+// 2. An address belongs to one membership for as long as the room has a record of it.
+// 3. A socket receives every change of state and every appended frame after its welcome, in the
+//    order of their times, or is closed.
 // 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error
 //    reply.
 // 5. Nobody is sent a frame or a leave from before its own join. The exception is a member that
 //    returns after the room has restarted, if another member says that it was here before.
-//
-// The Durable Object (durable-objects/core/signaling-room.ts) or the simulator runs the machine. It
-// stores each member in an *attachment*, the data that Cloudflare keeps with a socket while the
-// object hibernates. The machine loads only the members that it needs, so relaying a frame loads
-// just two, even in a room of 1,000.
+// 6. While the room has a stored row, an alarm is pending. An empty room ends up storing nothing.
 
 import type { Machine } from '../../base/machine-interface.ts'
-import { NO_BYTES } from '../../base/units.ts'
-import { WIRE_VERSION } from '../../wire/frame-registry.ts'
-import type { JoinFrame } from '../../wire/frames.ts'
+import { take } from '../../base/token-bucket.ts'
+import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
+import {
+  ADDRESS_AT,
+  CLOSE_GOING_AWAY,
+  CLOSE_NORMAL,
+  CLOSE_REVOKED,
+  FRAME,
+  NO_FRAME_TYPE,
+  PAYLOAD_AT,
+  SERVICE_FEATURE,
+  WIRE_VERSION,
+} from '../../wire/frame-registry.ts'
+import { encode, type Frame, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
-import { removalReason } from './close-codes.ts'
+import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
-import { ConnectedMembers } from './connected-members.ts'
 import type {
   IpAllowance,
   MemberDirectory,
-  RemovalNotice,
   RemovalReason,
   RoomEffect,
   RoomInput,
 } from './host-interface.ts'
-import { Joins } from './joins.ts'
-import { Leaves } from './leaves.ts'
 import {
+  APPEND_BYTES_MAX,
   CREDENTIALS_BYTES_MAX,
   HELLO_BYTES_MAX,
-  LOG_POSITION_MAX,
   METADATA_BYTES_MAX,
-  REPLAY_RATE,
+  PROBE_INTERVAL_MS,
+  PROBE_RATE,
+  PROBE_READ_BYTES_PER_SECOND,
+  PROBE_TIMEOUT_MS,
+  REFUSAL_RATE,
+  TOKEN_COST,
+  UNREAD_BYTES_MAX,
 } from './limits.ts'
-import type { ConnectedMember, Endpoint } from './member.ts'
-import { MemberMessages } from './member-messages.ts'
+import { isSameEndpoint, type Member } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
-import type { RoomContext } from './room-context.ts'
-import { RoomState } from './room-state.ts'
+import { hasOpenProbe, type Room, Roster, setMetadata } from './roster.ts'
+
+/** Timeouts that end within this time of each other share one sweep. */
+const SHARED_SWEEP_MS = 1_000
+
+/** The time of a member's last message is saved with this precision. */
+const ACTIVITY_PRECISION_MS = 1_000
+/** An object hibernates only after it has been idle for this long. */
+const HIBERNATION_DELAY_MS = 10_000
 
 interface RoomOptions {
   /**
@@ -63,110 +74,92 @@ interface RoomOptions {
 }
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
-  /**
-   * A room has no timers. Instead, its members regularly send `sweep` frames, which make it check
-   * for timeouts.
-   */
+  /** Members prompt the room to check its timeouts. Its alarm only cleans up, and is an effect. */
   readonly wakeAtMs = undefined
-  readonly #directory: MemberDirectory
-  readonly #connected: ConnectedMembers
-  readonly #config: RoomConfig
-  /** How many bytes the edge writes in front of each member's metadata. */
-  readonly #originBytes: number
-  /** Limits how many bytes of the log are replayed to each peer. */
-  readonly #replayBudget = new PeerBuckets(REPLAY_RATE)
-  readonly #messages: MemberMessages
-  /** Loaded by the first input that needs it after the object wakes. */
-  #state: RoomState | undefined
-  #nowMs = 0
+  readonly #room: Room
+  /** Rate limits that all connections of a peer share. */
+  readonly #surchargesByPeer: PeerBuckets
+  readonly #probesByPeer = new PeerBuckets(PROBE_RATE)
+  #loadedRoster: Roster | undefined
   #effects: RoomEffect[] = []
 
   constructor(directory: MemberDirectory, config: RoomConfig, { isGroup }: RoomOptions = {}) {
-    this.#originBytes = isGroup ? ORIGIN_BYTES : 0
-    this.#directory = directory
-    this.#connected = new ConnectedMembers(directory, (effect) => this.#emit(effect))
-    this.#config = config
-    this.#messages = new MemberMessages(directory, config, {
-      originBytes: this.#originBytes,
-      connected: this.#connected,
-      restoreOrRestart: () => this.#restoreOrRestart(),
-      createLeaves: () => this.#createLeaves(),
-      expel: (member) => this.#disconnect(member, 'expelled', { code: 'flooding' }),
-      emit: (effect) => this.#emit(effect),
-    })
+    const originBytes = isGroup ? ORIGIN_BYTES : 0
+    const emit = (effect: RoomEffect) => void this.#effects.push(effect)
+
+    this.#room = { directory, config, originBytes, nowMs: 0, emit }
+    this.#surchargesByPeer = new PeerBuckets(config.bytes)
   }
 
-  /**
-   * The object should stay in memory until this time, because a reconnecting member may need
-   * something that no attachment holds. 0 if it may hibernate.
-   */
-  get awakeUntilMs(): number {
-    return this.#state?.awakeUntilMs ?? 0
+  get #roster(): Roster {
+    this.#loadedRoster ??= new Roster(this.#room)
+    return this.#loadedRoster
   }
 
   receive(input: RoomInput, nowMs: number): readonly RoomEffect[] {
     this.#effects = []
-    this.#nowMs = nowMs
+    this.#room.nowMs = nowMs
     this.#dispatch(input)
-
-    // The room's state is saved with its members' sockets, so that it survives hibernation.
-    const changedMembers = this.#state?.commit() ?? []
-    for (const member of changedMembers) {
-      this.#emit({ kind: 'save', member })
-    }
 
     return this.#effects
   }
 
   #dispatch(input: RoomInput): void {
     switch (input.kind) {
-      case 'join':
-        return this.#join(input.join, input.access ?? NO_BYTES, input.source)
-
       case 'message':
-        return this.#messages.receive(input.from, input.bytes, this.#nowMs)
+        return this.#receiveMessage(input.from, input.bytes)
 
       case 'text':
-        return this.#messages.refuseText(input.from, input.length, this.#nowMs)
+        return this.#refuseMessage(input.from, 'malformed', input.length, NO_FRAME_TYPE)
 
-      case 'socketClosed': {
-        const reason = removalReason(input.code, input.member, this.#directory)
-        return this.#disconnect(input.member, reason)
-      }
+      case 'join':
+        return this.#join(input.join, input.source)
+
+      case 'socketClosed':
+        return this.#roster.disconnect(input.member, this.#reasonOfClose(input.member, input.code))
 
       case 'slowReader':
-        return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
-
-      case 'ban':
-        return this.#createLeaves().revoke(input.peer)
-
-      case 'banWhere':
-        return this.#createLeaves().revokeWhere(input.isBanned)
-
-      case 'reconnectRefused':
-        return this.#revokeRefused(input.endpoint)
+        return this.#roster.disconnect(input.member, 'expelled', { code: 'slow-reader' })
 
       case 'evict': {
         const { member, code, retryAfterMs } = input
 
-        // The deployment has changed, which affects every socket and not only this one.
+        // A deployment closes every socket, and clients recover from that as from a restart.
         if (code === 'edge-changed') {
-          return this.#removeAndRestart(member)
+          return this.#room.emit({ kind: 'remove', member, reason: 'lost', code })
         }
 
-        // A *lease* is a member's time-limited access. It also ends if the server that renews it is
-        // briefly down, so the member may still return.
+        // A lease also ends if the server that renews it is briefly down, so the member may return.
         const reason = code === 'lease-ended' ? 'lost' : 'revoked'
-        return this.#disconnect(member, reason, { code, retryAfterMs })
+        return this.#roster.disconnect(member, reason, { code, retryAfterMs })
       }
+
+      case 'ban':
+        return this.#roster.revoke(input.peer)
+
+      case 'banWhere':
+        return this.#roster.revokeWhere(input.isBanned)
+
+      // This member gets no time to return, because it has already tried. We may still list its old
+      // socket.
+      case 'reconnectRefused': {
+        const { endpoint } = input
+        const member = this.#roster.connected().find((other) => isSameEndpoint(other, endpoint))
+        if (member !== undefined) {
+          this.#roster.disconnect(member, 'revoked', { code: 'lease-ended' })
+        }
+
+        return this.#roster.revoke(endpoint.peer, endpoint.session)
+      }
+
+      case 'alarm':
+        return this.#roster.onAlarm()
     }
   }
 
-  // ---- joining and leaving ----------------------------------------------------------------------
-
-  #join(join: JoinFrame, accessFrame: Uint8Array, ip: IpAllowance | undefined): void {
+  #join(join: JoinFrame, ip: IpAllowance | undefined): void {
     if (join.version !== WIRE_VERSION) {
-      return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
+      return this.#room.emit({ kind: 'refuseJoin', code: 'version-mismatch' })
     }
 
     const isTooLarge =
@@ -174,104 +167,330 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       join.hello.length > HELLO_BYTES_MAX ||
       (join.membership?.credentials.length ?? 0) > CREDENTIALS_BYTES_MAX
     if (isTooLarge) {
-      return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
+      return this.#room.emit({ kind: 'refuseJoin', code: 'too-large' })
     }
 
-    new Joins(this.#createContext()).join(join, accessFrame, ip)
+    this.#roster.join(join, ip)
   }
 
-  /**
-   * The Worker has refused to let a member reconnect. We remove it as revoked, which tells the
-   * other members to replace the key with which they encrypt their messages.
-   */
-  #revokeRefused(endpoint: Endpoint): void {
-    // The room may still list the endpoint's old socket, so we close it. A member whose lease ends
-    // normally gets time to return, but this one has already tried, and was refused.
-    const connected = this.#connected.find(endpoint)
-    if (connected !== undefined) {
-      this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
+  /** Returns `lost` if the member may reconnect, and `closed` or `revoked` if it has left. */
+  #reasonOfClose(member: Member, closeCode: number): RemovalReason {
+    const { directory } = this.#room
+    switch (closeCode) {
+      case CLOSE_NORMAL:
+        return 'closed'
+
+      // The client says that it has lost its access, which makes the others replace their keys. On
+      // an edge without access control, any member could force that at will.
+      case CLOSE_REVOKED:
+        return directory.getAccessFrame(member).length > 0 ? 'revoked' : 'closed'
+
+      // A browser uses this code when a tab closes, but also for a handshake that the page has
+      // abandoned in order to try again. So it is a leave only if the client has used the socket.
+      case CLOSE_GOING_AWAY: {
+        const hasPinged = directory.lastPingMs(member) > member.joinedAtMs
+        return member.activeAtMs > 0 || hasPinged ? 'closed' : 'lost'
+      }
+
+      default:
+        return 'lost'
+    }
+  }
+
+  // ---- messages ---------------------------------------------------------------------------------
+
+  #receiveMessage(from: Member, bytes: Uint8Array): void {
+    const type = bytes[0] ?? NO_FRAME_TYPE
+    if (bytes.length > MESSAGE_BYTES_MAX) {
+      return this.#refuseMessage(from, 'too-large', bytes.length, type)
     }
 
-    this.#createLeaves().revoke(endpoint.peer, endpoint.session)
-  }
+    // Fast path: most messages are a single relayed frame.
+    if (type === FRAME.relay) {
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type)) {
+        this.#relay(from, bytes)
+      }
 
-  #disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
-    // Loading the state can restart the room, which removes every member, including this one.
-    const state = this.#restoreOrRestart()
-    if (this.#connected.wasRemoved(member)) {
       return
     }
 
-    // The socket belongs to an earlier log, so the current one has nothing to record.
-    if (member.counters.logId !== state.logId) {
-      return this.#connected.remove(member, reason, notice)
+    const frames = trySplitFrames(bytes)
+    if (frames === undefined) {
+      return this.#refuseMessage(from, 'malformed', bytes.length, type)
     }
 
-    // After hibernation, we restore the room's counters from the attachments of the open sockets,
-    // but cannot see the sockets whose close events are still queued. If this one has newer
-    // counters than we restored, we may have reused log positions, so we have to restart.
-    if (state.isOutdatedBy(member)) {
-      return this.#removeAndRestart(member)
+    // Appends and metadata cost extra bytes, because every member has to read them.
+    let tokens = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
+    let surcharge = 0
+    for (const frame of frames) {
+      tokens += extraTokenCost(frame, () => this.#room.directory.count)
+      surcharge += extraByteCost(frame)
     }
 
-    this.#createLeaves().disconnect(member, reason, notice)
+    if (!this.#charge(from, tokens, bytes.length + surcharge, type)) {
+      return
+    }
+
+    if (surcharge > 0) {
+      const allowance = this.#surchargesByPeer.take(from.peer, surcharge, this.#room.nowMs)
+      if (!allowance.ok) {
+        return this.#refuseAsRateLimited(from, type, allowance.retryAfterMs)
+      }
+    }
+
+    for (const frame of frames) {
+      this.#receiveFrame(from, frame)
+    }
   }
 
-  // ---- the room's state -------------------------------------------------------------------------
+  #receiveFrame(from: Member, bytes: Uint8Array): void {
+    const { emit } = this.#room
+    const type = bytes[0] as number
 
-  /** Closes all sockets and forgets the room's state. Clients recover from this as from a crash. */
-  #restart(): void {
-    for (const member of this.#connected.all()) {
-      this.#connected.remove(member, 'lost', { code: 'edge-changed' })
+    // These frames are forwarded without being decoded.
+    switch (type) {
+      case FRAME.relay:
+        return this.#relay(from, bytes)
+      case FRAME.broadcast:
+        return this.#broadcast(from, bytes)
+      case SERVICE_FEATURE:
+        return emit({ kind: 'featureMessage', from, message: bytes })
     }
 
-    this.#state = undefined
+    const frame = tryDecode(bytes)
+    switch (frame?.kind) {
+      case undefined:
+        return this.#refuseFrame(from, 'malformed', type)
+      case 'append':
+        return this.#append(from, frame)
+      case 'metadata':
+        return this.#updateMetadata(from, frame.metadata)
+      case 'drained':
+        return emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
+      case 'awaiting':
+        return this.#roster.addAwaited(frame.members, from)
+      case 'passWanted':
+        return emit({ kind: 'renewPass', member: from })
+      case 'sweep':
+        return this.#sweep(from)
+      case 'probe':
+        return this.#probe(from, frame.address)
+      default:
+        return this.#refuseFrame(from, 'unexpected', type)
+    }
   }
 
-  /** `#restart` alone could miss this member, as the directory may not list a closing socket. */
-  #removeAndRestart(member: ConnectedMember): void {
-    this.#connected.remove(member, 'lost', { code: 'edge-changed' })
-    this.#restart()
+  /** Forwards a frame to one member. Hot path: replaces the address in place and copies nothing. */
+  #relay(from: Member, bytes: Uint8Array): void {
+    const { directory, emit } = this.#room
+    if (bytes.length < PAYLOAD_AT) {
+      return this.#refuseFrame(from, 'malformed', FRAME.relay)
+    }
+
+    const to = directory.at(readAddress(bytes))
+    if (to?.state !== 'connected') {
+      return emit({ kind: 'drop', reason: 'no-such-member' })
+    }
+
+    if (directory.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX) {
+      return emit({ kind: 'drop', reason: 'slow-receiver' })
+    }
+
+    writeAddress(bytes, from.address)
+    emit({ kind: 'send', to, frame: bytes })
+  }
+
+  #broadcast(from: Member, bytes: Uint8Array): void {
+    if (bytes.length < PAYLOAD_AT) {
+      return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
+    }
+
+    if (!this.#room.directory.maySend(from)) {
+      return this.#refuseFrame(from, 'not-allowed', FRAME.broadcast)
+    }
+
+    writeAddress(bytes, from.address)
+    this.#room.emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
+  }
+
+  #append(from: Member, { mark, payload }: FrameOf<'append'>): void {
+    const { directory, emit } = this.#room
+    if (payload.length > APPEND_BYTES_MAX) {
+      return this.#refuseFrame(from, 'too-large', FRAME.append)
+    }
+
+    if (!directory.maySend(from)) {
+      return this.#refuseFrame(from, 'not-allowed', FRAME.append)
+    }
+
+    const frame = this.#roster.append(from, mark, payload)
+    emit({ kind: 'save', member: from })
+    emit({ kind: 'sendAll', except: from, frame, lossy: false })
+    this.#send(from, { kind: 'appended', number: mark.number })
+  }
+
+  #updateMetadata(from: Member, metadata: Uint8Array): void {
+    const { originBytes, emit } = this.#room
+    if (metadata.length > METADATA_BYTES_MAX) {
+      return this.#refuseFrame(from, 'too-large', FRAME.metadata)
+    }
+
+    setMetadata(from, metadata, originBytes)
+    emit({ kind: 'save', member: from })
+
+    const frame = encode({ kind: 'metadata', address: from.address, metadata: from.metadata })
+    emit({ kind: 'sendAll', except: from, frame, lossy: false })
+  }
+
+  #send(to: Member, frame: Frame): void {
+    this.#room.emit({ kind: 'send', to, frame: encode(frame) })
+  }
+
+  // ---- sweeps and probes ------------------------------------------------------------------------
+
+  /**
+   * Checks the timeouts, and asks the member to ping when the next one ends. In a small room, that
+   * ping is another sweep. A large one gets frequent sweeps anyway.
+   */
+  #sweep(from: Member): void {
+    const { directory } = this.#room
+    const roster = this.#roster
+
+    // The answer serves as a pong. The client may also take its time as a position.
+    const nowMs = Math.floor(this.#room.nowMs)
+    roster.advanceTo(nowMs)
+    this.#send(from, { kind: 'swept', nowMs })
+    roster.sweep(from)
+
+    const probed = roster.connected().filter((member) => hasOpenProbe(directory, member))
+    const timeoutsAtMs = [
+      ...probed.map(({ probeEndsAtMs }) => probeEndsAtMs),
+      ...roster.reconnecting().map(({ untilMs }) => untilMs),
+    ].sort((one, other) => one - other)
+
+    const [firstAtMs = 0] = timeoutsAtMs
+    const sweepAtMs = timeoutsAtMs.findLast((atMs) => atMs <= firstAtMs + SHARED_SWEEP_MS)
+    if (sweepAtMs !== undefined) {
+      this.#requestPing(from, sweepAtMs)
+    }
   }
 
   /**
-   * Restores the state from the sockets' attachments. If that is impossible, or the log has run out
-   * of positions, it closes all sockets and begins a new log.
+   * Asks a member for a sign of life, without which a sweep disconnects it. Only the room's own
+   * observation counts, so nobody can have a responsive member disconnected.
    */
-  #restoreOrRestart(): RoomState {
-    this.#state ??= RoomState.restore(this.#connected.all())
-
-    if (this.#state === undefined || this.#state.position >= LOG_POSITION_MAX) {
-      this.#restart()
-
-      // The time distinguishes this log from earlier ones. We add 1, because 0 stands for no log.
-      const logId = Math.floor(this.#nowMs) + 1
-      this.#state = RoomState.empty(logId)
+  #probe(from: Member, address: number): void {
+    const { directory, nowMs, emit } = this.#room
+    const member = directory.at(address)
+    if (member?.state !== 'connected' || !directory.maySend(from)) {
+      return
     }
 
-    return this.#state
-  }
+    const wasJustProbed = nowMs - member.probedAtMs < PROBE_INTERVAL_MS
+    const needsProbe = !wasJustProbed && !hasOpenProbe(directory, member)
+    if (needsProbe && this.#probesByPeer.take(from.peer, 1, nowMs).ok) {
+      const readingMs = (1_000 * directory.unreadBytes(member)) / PROBE_READ_BYTES_PER_SECOND
+      member.probedAtMs = nowMs
+      member.probeEndsAtMs = nowMs + PROBE_TIMEOUT_MS + readingMs
 
-  /** Creates the handler for departures. This loads the state, and can restart the room. */
-  #createLeaves(): Leaves {
-    return new Leaves(this.#createContext())
-  }
+      emit({ kind: 'save', member })
+      this.#requestPing(member, nowMs)
+    }
 
-  /** Collects what a handler needs for one input. This too can restart the room. */
-  #createContext(): RoomContext {
-    return {
-      directory: this.#directory,
-      connected: this.#connected,
-      config: this.#config,
-      state: this.#restoreOrRestart(),
-      originBytes: this.#originBytes,
-      replayBudget: this.#replayBudget,
-      nowMs: this.#nowMs,
-      emit: (effect) => this.#emit(effect),
+    if (hasOpenProbe(directory, member)) {
+      this.#requestPing(from, member.probeEndsAtMs)
     }
   }
 
-  #emit(effect: RoomEffect): void {
-    this.#effects.push(effect)
+  #requestPing(to: Member, byMs: number): void {
+    const withinMs = Math.max(0, Math.ceil(byMs - this.#room.nowMs))
+    this.#send(to, { kind: 'pingWanted', withinMs })
   }
+
+  // ---- rate limits and refusals -----------------------------------------------------------------
+
+  /** Charges a message to its sender. Returns false if the sender is over a rate limit. */
+  #charge(from: Member, tokenCost: number, byteCost: number, frameType: number): boolean {
+    const { config, nowMs, emit } = this.#room
+    const tokens = take(from.messagesFullAtMs, config.tokens, tokenCost, nowMs)
+    const bytes = take(from.bytesFullAtMs, config.bytes, byteCost, nowMs)
+
+    if (!tokens.ok || !bytes.ok) {
+      const retryAfterMs = Math.max(
+        tokens.ok ? 0 : tokens.retryAfterMs,
+        bytes.ok ? 0 : bytes.retryAfterMs,
+      )
+      this.#refuseAsRateLimited(from, frameType, retryAfterMs)
+      return false
+    }
+
+    // Saving the record costs more than relaying a frame, so we skip it if hibernation would lose
+    // nothing that matters. The buckets have normally refilled by then.
+    const isInNewPeriod =
+      Math.floor(nowMs / ACTIVITY_PRECISION_MS) > from.activeAtMs / ACTIVITY_PRECISION_MS
+    const answersProbe = from.activeAtMs < from.probedAtMs
+    const isInDebt = Math.max(tokens.paidUntilMs, bytes.paidUntilMs) > nowMs + HIBERNATION_DELAY_MS
+    if (isInNewPeriod || answersProbe || isInDebt) {
+      emit({ kind: 'save', member: from })
+    }
+
+    from.activeAtMs = nowMs
+    from.messagesFullAtMs = tokens.paidUntilMs
+    from.bytesFullAtMs = bytes.paidUntilMs
+    return true
+  }
+
+  /** Says once how long to wait, and closes the socket of a client that ignores this. */
+  #refuseAsRateLimited(from: Member, refusedType: number, retryAfterMs: number): void {
+    const { nowMs, emit } = this.#room
+    emit({ kind: 'drop', reason: 'rate-limited' })
+
+    const refusals = take(from.refusalsFullAtMs, REFUSAL_RATE, 1, nowMs)
+    if (!refusals.ok) {
+      return this.#roster.disconnect(from, 'expelled', { code: 'flooding' })
+    }
+
+    from.refusalsFullAtMs = refusals.paidUntilMs
+    emit({ kind: 'save', member: from })
+
+    if (nowMs >= from.refusedUntilMs) {
+      from.refusedUntilMs = nowMs + retryAfterMs
+      this.#send(from, { kind: 'refusal', code: 'rate-limited', refusedType, retryAfterMs })
+    }
+  }
+
+  /** A message that we cannot read still counts against its sender's limits. */
+  #refuseMessage(from: Member, code: 'malformed' | 'too-large', length: number, type: number) {
+    if (this.#charge(from, TOKEN_COST.message, length, type)) {
+      this.#refuseFrame(from, code, type)
+    }
+  }
+
+  #refuseFrame(
+    from: Member,
+    code: 'malformed' | 'unexpected' | 'too-large' | 'not-allowed',
+    refusedType: number,
+  ): void {
+    this.#room.emit({ kind: 'drop', reason: code })
+    this.#send(from, { kind: 'refusal', code, refusedType, retryAfterMs: 0 })
+  }
+}
+
+// These two functions access the address byte by byte, to avoid allocating a DataView for every
+// relayed frame.
+
+function readAddress(frame: Uint8Array): number {
+  let address = 0
+  for (let index = ADDRESS_AT; index < PAYLOAD_AT; index++) {
+    address = (address << 8) | (frame[index] as number)
+  }
+
+  return address >>> 0
+}
+
+function writeAddress(frame: Uint8Array, address: number): void {
+  frame[ADDRESS_AT] = address >>> 24
+  frame[ADDRESS_AT + 1] = address >>> 16
+  frame[ADDRESS_AT + 2] = address >>> 8
+  frame[ADDRESS_AT + 3] = address
 }

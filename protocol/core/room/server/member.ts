@@ -1,15 +1,14 @@
-// A connected member of a room, and the binary record that its socket attachment holds while the
-// Durable Object hibernates.
-//
-// An attachment is the small amount of data that Cloudflare keeps with each socket. A room writes
-// nothing to storage, so the members' records also carry the state of the room itself.
+// What a room knows about one member, and the binary *record* in which that survives hibernation:
+// in the attachment of the member's socket, or in a stored row while it has none.
 
-import { concat, Reader, Writer } from '../../base/bytes.ts'
+import * as t from '../../base/basic-codecs.ts'
+import { equalBytes } from '../../base/bytes.ts'
+import { Queue } from '../../base/queue.ts'
 import { FULL_BUCKET } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
-import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
-import { SESSION_BYTES } from '../../wire/frame-registry.ts'
+import { rosterMember } from '../../wire/client-frames.ts'
 import type { RosterMember } from '../../wire/frames.ts'
+import { LOG_RETENTION_MS, SAVED_TAIL_BYTES_MAX } from './limits.ts'
 
 /** One tab or process of a peer. */
 export interface Endpoint {
@@ -17,199 +16,214 @@ export interface Endpoint {
   readonly session: Uint8Array
 }
 
-/** The counters of a room (room-state.ts). */
-export interface RoomCounters {
-  /** Identifies the room's *log* of recent joins, leaves and frames. A restart begins a new one. */
-  readonly logId: number
-  /** Increases with every change of the other fields. */
-  readonly revision: number
-  /** The position of the log's newest entry. */
-  readonly position: number
-  /** The highest `connectedAtMs` that any member has been given. */
-  readonly lastConnectedAtMs: number
-  /** The number of members that are reconnecting. */
-  readonly reconnectingCount: number
+export function isSameEndpoint(one: Endpoint, other: Endpoint): boolean {
+  return equalBytes(one.session, other.session) && equalBytes(one.peer, other.peer)
 }
 
-/** The room's state machine changes these fields in place, and then has the record saved. */
-export interface ConnectedMember extends RosterMember {
-  /**
-   * About when the current socket joined, but adjusted to be unique and increasing. Clients see
-   * this value, and choose the member with the lowest one as their host.
-   */
-  connectedAtMs: number
-  /** Exactly when the current socket joined, for the room's own timeouts. */
+// ---- the tail -----------------------------------------------------------------------------------
+
+export interface LoggedFrame {
+  readonly atMs: number
+  readonly frame: Uint8Array
+}
+
+/** The memory that a frame needs besides its bytes, so that tiny frames are bounded too. */
+const FRAME_OVERHEAD_BYTES = 64
+
+export function loggedBytes({ frame }: LoggedFrame): number {
+  return FRAME_OVERHEAD_BYTES + frame.length
+}
+
+/** The frames that a member has recently appended, oldest first. */
+export class Tail {
+  readonly #frames = new Queue<LoggedFrame>()
+  #bytes = 0
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  push(logged: LoggedFrame): void {
+    this.#frames.push(logged)
+    this.#bytes += loggedBytes(logged)
+  }
+
+  /** Drops the frames that have expired, and then the oldest ones until the rest fits. */
+  trim(bytesMax: number, nowMs: number): void {
+    for (let oldest = this.#frames.at(0); oldest !== undefined; oldest = this.#frames.at(0)) {
+      if (this.#bytes <= bytesMax && nowMs - oldest.atMs <= LOG_RETENTION_MS) {
+        return
+      }
+
+      this.#frames.shift()
+      this.#bytes -= loggedBytes(oldest)
+    }
+  }
+
+  after(atMs: number): LoggedFrame[] {
+    return [...this.#frames].filter((logged) => logged.atMs > atMs)
+  }
+
+  /** Returns as many of the newest frames as fit. */
+  newest(bytesMax: number): LoggedFrame[] {
+    const frames: LoggedFrame[] = []
+    let bytes = 0
+
+    for (let index = this.#frames.length - 1; index >= 0; index--) {
+      const logged = this.#frames.at(index) as LoggedFrame
+      bytes += loggedBytes(logged)
+      if (bytes > bytesMax) {
+        break
+      }
+
+      frames.push(logged)
+    }
+
+    return frames.reverse()
+  }
+}
+
+// ---- the member ---------------------------------------------------------------------------------
+
+type Mutable<Value> = { -readonly [Name in keyof Value]: Value[Name] }
+
+/**
+ * The room's machine changes these fields in place, and then has the record saved. Those of the
+ * listing and the first three here are in the room's time. All others are by the real clock.
+ */
+export interface Member extends Mutable<RosterMember> {
+  /** The latest time that the room has given out for this member. */
+  latestMs: number
+  /** A copy of the room's value. */
+  openedAtMs: number
+  /** A copy of the room's value, which is kept with the members that have no socket. */
+  evictedUpToMs: number
+  readonly tail: Tail
+
+  // While the member has a socket:
   joinedAtMs: number
   /**
-   * When the member last sent a message, or 0 if it has not. We treat a message as a sign of life,
-   * like a ping, because on a slow uplink the member's pings are delayed behind its messages.
+   * When it last sent a message on this socket, or 0. A message is a sign of life, like a ping,
+   * because on a slow uplink the pings are delayed behind the messages.
    */
   activeAtMs: number
-  /**
-   * When the room last asked the member for a sign of life (probes.ts), and by when that had to
-   * arrive. Both are 0 if it has never asked.
-   */
+  /** When the room last asked for a sign of life, and by when that had to arrive. */
   probedAtMs: number
   probeEndsAtMs: number
-  metadata: Uint8Array
-  /**
-   * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate
-   * before closing the socket. Each is stored as the time at which it is full again.
-   */
+  /** Token buckets for messages, for bytes, and for the refusals that we tolerate. */
   messagesFullAtMs: number
   bytesFullAtMs: number
   refusalsFullAtMs: number
-  /**
-   * The end of the retry delay that was last sent to the member. The member gets no further
-   * `rate-limited` refusal before then.
-   */
+  /** The member gets no further `rate-limited` refusal before this time. */
   refusedUntilMs: number
-  /** A possibly outdated copy of the room's counters. */
-  counters: RoomCounters
-  /** A portion of the room's log and reconnecting members, which shares.ts spreads over sockets. */
-  encodedShare: Uint8Array
+
+  // While it has none:
+  /** The end of its grace period. Once it has left, the time at which it is forgotten. */
+  untilMs: number
+  /** True if it lost its socket because its lease ended. Unless it returns, it is then revoked. */
+  isLeaseExpired: boolean
+  /** The hash of its IP address, against whose limit a reconnecting member still counts. */
+  ipHash: string
+  /** The `access` frame with its last rights. Empty on an edge without access control. */
+  accessFrame: Uint8Array
 }
 
-export function newMember(entry: RosterMember, nowMs: number): ConnectedMember {
+/** The values with which a new member begins, and to which one is reset when it reconnects. */
+export const FRESH_SOCKET = {
+  activeAtMs: 0,
+  probedAtMs: 0,
+  probeEndsAtMs: 0,
+  messagesFullAtMs: FULL_BUCKET,
+  bytesFullAtMs: FULL_BUCKET,
+  refusalsFullAtMs: FULL_BUCKET,
+  refusedUntilMs: 0,
+  untilMs: 0,
+  isLeaseExpired: false,
+  ipHash: '',
+  accessFrame: NO_BYTES,
+} as const
+
+export function newMember(listing: RosterMember, nowMs: number): Member {
   return {
-    ...entry,
+    ...listing,
+    ...FRESH_SOCKET,
+    latestMs: listing.changedAtMs,
+    openedAtMs: 0,
+    evictedUpToMs: 0,
     joinedAtMs: nowMs,
-    activeAtMs: 0,
-    probedAtMs: 0,
-    probeEndsAtMs: 0,
-    messagesFullAtMs: FULL_BUCKET,
-    bytesFullAtMs: FULL_BUCKET,
-    refusalsFullAtMs: FULL_BUCKET,
-    refusedUntilMs: 0,
-    counters: { logId: 0, revision: 0, position: 0, lastConnectedAtMs: 0, reconnectingCount: 0 },
-    encodedShare: NO_BYTES,
+    tail: new Tail(),
   }
 }
 
-/**
- * Replaces the member's metadata, except for its first `originBytes` bytes. In some rooms the edge
- * writes there where the member connects from (../origin.ts), which the member must not change.
- */
-export function setMetadata(
-  member: ConnectedMember,
-  metadata: Uint8Array,
-  originBytes: number,
-): void {
-  member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
+// ---- the record ---------------------------------------------------------------------------------
+
+export const RECORD_VERSION = 9
+
+/** Token buckets have fractions of a millisecond, which are not worth saving. */
+const time: t.Codec<number> = {
+  write: (value, to) => t.u48.write(Math.floor(value), to),
+  read: t.u48.read,
 }
 
-/** True if the member has sent a message on its current socket. */
-export function hasSentOnSocket({ activeAtMs, joinedAtMs }: ConnectedMember): boolean {
-  return activeAtMs >= joinedAtMs
+const details = t.record({
+  latestMs: time,
+  openedAtMs: time,
+  evictedUpToMs: time,
+  joinedAtMs: time,
+  activeAtMs: time,
+  probedAtMs: time,
+  probeEndsAtMs: time,
+  messagesFullAtMs: time,
+  bytesFullAtMs: time,
+  refusalsFullAtMs: time,
+  refusedUntilMs: time,
+  untilMs: time,
+  isLeaseExpired: t.flag,
+  ipHash: t.sized(t.text, t.u8),
+  accessFrame: t.sized(t.rest),
+})
+
+const RECORD = t.record({
+  version: t.u8,
+  listing: rosterMember,
+  details,
+  frames: t.list(t.record({ atMs: time, frame: t.sized(t.rest) })),
+})
+
+/** Enough for a record without metadata and tail, so that its buffer rarely has to grow. */
+const USUAL_RECORD_BYTES = 384
+
+export function packMember(member: Member, tailBytesMax = SAVED_TAIL_BYTES_MAX): Uint8Array {
+  const frames = member.tail.newest(tailBytesMax)
+  const record = { version: RECORD_VERSION, listing: member, details: member, frames }
+  const tailBytes = Math.min(member.tail.bytes, tailBytesMax)
+
+  // The platform would store the whole buffer behind a view, so we copy the part that is used.
+  return t.encode(RECORD, record, USUAL_RECORD_BYTES + member.metadata.length + tailBytes).slice()
 }
 
-export const RECORD_VERSION = 8
-
-const FLOAT_BYTES = 8
-
-/** These fields, and then the room's counters, are stored as 64-bit floats. */
-const NUMBER_FIELDS = [
-  'address',
-  'joinPosition',
-  'connectedAtMs',
-  'joinedAtMs',
-  'activeAtMs',
-  'probedAtMs',
-  'probeEndsAtMs',
-  'messagesFullAtMs',
-  'bytesFullAtMs',
-  'refusalsFullAtMs',
-  'refusedUntilMs',
-] as const
-const COUNTER_FIELDS = [
-  'logId',
-  'revision',
-  'position',
-  'lastConnectedAtMs',
-  'reconnectingCount',
-] as const
-
-/** The credentials' length takes one byte, and those of the metadata and the share two each. */
-const LENGTHS_BYTES = 5
-const VERSION_BYTES = 1
-const FIXED_BYTES =
-  VERSION_BYTES +
-  PEER_ID_BYTES +
-  SESSION_BYTES +
-  FLOAT_BYTES * (NUMBER_FIELDS.length + COUNTER_FIELDS.length) +
-  LENGTHS_BYTES
-
-/**
- * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
- * if it has the right length.
- */
-export function packMember(member: ConnectedMember, previous?: Uint8Array): Uint8Array {
-  const { credentials, metadata, encodedShare } = member
-  const length = FIXED_BYTES + credentials.length + metadata.length + encodedShare.length
-  const record = previous?.length === length ? previous : new Uint8Array(length)
-  const to = new Writer(record as Uint8Array<ArrayBuffer>)
-
-  to.u8(RECORD_VERSION).bytes(member.peer).bytes(member.session)
-  writeFloats(to, NUMBER_FIELDS, member)
-  writeFloats(to, COUNTER_FIELDS, member.counters)
-  to.u8(credentials.length).u16(metadata.length).u16(encodedShare.length)
-  to.bytes(credentials).bytes(metadata).bytes(encodedShare)
-
-  return record
-}
-
-/**
- * Deserializes a member. Returns undefined if a deploy has changed the format, in which case the
- * member must join again.
- */
-export function unpackMember(record: Uint8Array): ConnectedMember | undefined {
-  const from = new Reader(record)
-  if (record.length < FIXED_BYTES || from.u8() !== RECORD_VERSION) {
+/** Returns undefined if a deployment has changed the format. The member must then join again. */
+export function unpackMember(bytes: Uint8Array): Member | undefined {
+  const record = bytes[0] === RECORD_VERSION ? t.tryDecode(RECORD, bytes) : undefined
+  if (record === undefined) {
     return undefined
   }
 
-  // We copy all bytes, because `packMember` may overwrite the record.
-  const peer = from.bytes(PEER_ID_BYTES).slice()
-  const session = from.bytes(SESSION_BYTES).slice()
-  const numbers = readFloats(from, NUMBER_FIELDS)
-  const counters = readFloats(from, COUNTER_FIELDS)
-
-  const credentialsLength = from.u8()
-  const metadataLength = from.u16()
-  const shareLength = from.u16()
-  if (from.remaining !== credentialsLength + metadataLength + shareLength) {
-    return undefined
+  // We copy all bytes, because a view would keep the whole record in memory.
+  const tail = new Tail()
+  for (const { atMs, frame } of record.frames) {
+    tail.push({ atMs, frame: frame.slice() })
   }
 
+  const { listing, details } = record
   return {
-    peer,
-    session,
-    ...numbers,
-    counters,
-    credentials: from.bytes(credentialsLength).slice(),
-    metadata: from.bytes(metadataLength).slice(),
-    encodedShare: from.bytes(shareLength).slice(),
+    ...listing,
+    ...details,
+    peer: listing.peer.slice(),
+    session: listing.session.slice(),
+    credentials: listing.credentials.slice(),
+    metadata: listing.metadata.slice(),
+    accessFrame: details.accessFrame.slice(),
+    tail,
   }
-}
-
-/** `Writer` has no method for floats, so we convert them to bytes here. */
-const floatView = new DataView(new ArrayBuffer(FLOAT_BYTES))
-
-function writeFloats<Name extends string>(
-  to: Writer,
-  names: readonly Name[],
-  values: Readonly<Record<Name, number>>,
-): void {
-  for (const name of names) {
-    floatView.setFloat64(0, values[name])
-    to.u32(floatView.getUint32(0)).u32(floatView.getUint32(4))
-  }
-}
-
-function readFloats<Name extends string>(
-  from: Reader,
-  names: readonly Name[],
-): Record<Name, number> {
-  const entries = names.map((name) => [name, from.f64()])
-  return Object.fromEntries(entries)
 }

@@ -6,7 +6,7 @@ import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { type RoomConfig, roomConfig } from '../../../../protocol/core/room/server/config.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
 import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
-import type { ConnectedMember } from '../../../../protocol/core/room/server/member.ts'
+import type { Member } from '../../../../protocol/core/room/server/member.ts'
 import { splitFrames } from '../../../../protocol/core/wire/batch.ts'
 import {
   type FrameKind,
@@ -57,7 +57,7 @@ export class Room {
     }
   }
 
-  memberOf(person: Person): ConnectedMember | undefined {
+  memberOf(person: Person): Member | undefined {
     return this.host.ofPeer(person.peer).find(({ session }) => equalBytes(session, person.session))
   }
 
