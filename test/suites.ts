@@ -4,6 +4,9 @@
 // - `integration` is what CI runs after that, so that both fit into twenty minutes.
 // - `all` runs every night and before a release.
 //
+// The contract suite always runs whole in CI, because `integration` takes whatever `standard`
+// leaves.
+//
 // A new machine test or simulation is part of `standard` by itself. Tests with real parts cost far
 // more, so those are listed here by what they catch. Patterns leave out `test/` and `.test.ts`.
 
@@ -19,6 +22,7 @@ const EXPENSIVE = [
   'compat/y-websocket/memory',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
+  'contract/{mail/devices,mail/outcomes,rooms/recipients}.sim',
   'core/{link/encryption,load-balancing/strategies}.sim',
   'core/room/{client/send-queue,host.sim,server/churn.sim,server/invariants}',
   'core/streams/schedules',
@@ -28,9 +32,9 @@ const EXPENSIVE = [
   'documents/{history-files,history-schema,mail-history}.sim',
   'documents/{identity-replacement,interruptions,life-cycle}.sim',
   'mail/crypto/{forgeries,implementations,secrecy}',
-  'mail/delivery/{bursts,outcomes,refused-puts}.sim',
+  'mail/delivery/{bursts,refused-puts}.sim',
   'private/{attacks,routes}.sim',
-  'project/{access/removed-device,features/devices,features/recipients}.sim',
+  'project/access/removed-device.sim',
   'project/{cli/cli,cli/vars,docs/docs-code,docs/reference,package/worker-bundle}',
   'project/repository/{long-runs,package-folders}',
   'server/large-log',
@@ -55,7 +59,8 @@ const STANDARD = [
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
   'core/edge-connection/transport.client',
-  'core/api/{file-labels,forgery}.client',
+  'contract/rooms/file-labels.client',
+  'core/api/forgery.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
@@ -84,6 +89,7 @@ const STANDARD = [
 
 const INTEGRATION = [
   ...EXPENSIVE,
+  'contract/**/*',
   '**/*.edge',
   'project/{repository/test-runner,cli/turn-setup}.client',
   'core/streams/streams.client',
@@ -101,7 +107,7 @@ const INTEGRATION = [
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
   'project/cli/serve-bodies.build',
-  'server/{backend-rooms,early-join,hostile-callers,login,login-*,secrets}.client',
+  'server/{early-join,hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
   'server/erase-user.client',
   'project/docs/example-logins.client',
@@ -110,12 +116,13 @@ const INTEGRATION = [
   // Data that must survive outages and crashes.
   'admin/recovery/backup.client',
   'attachments/attachments.client',
-  'core/api/{compression,invalid-arguments,offline,passwords,process,rooms,visitor}.client',
+  'core/api/{compression,invalid-arguments,partysocket,passwords,room-cryptography}.client',
   'core/identity/{identity-secret,storage}.client',
   'dht/{balancer,content}.client',
   'dht/mesh/departure.client',
-  'documents/documents.client',
-  'mail/delivery/{ageing,guarantees,processes}.client',
+  'documents/{attachment-attacks,log-and-storage}.client',
+  'mail/delivery/{ageing,guarantees,mailbox-requests}.client',
+  'topics/verification.client',
   'mail/attacks/false-answers.client',
   '{faults/short,mail/faults/mailbox}.faults',
 

@@ -1,5 +1,5 @@
 // Attachments that expire, with real clients and the production-like edge.
-// test/documents/attachments.client.test.ts covers those that belong to a document.
+// test/contract/documents/attachments.client.test.ts covers those that belong to a document.
 
 import { randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'

@@ -5,7 +5,6 @@ import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
 import { deriveMemberAccess } from '../../client/documents/document-access.ts'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
-import type { SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -20,14 +19,7 @@ import {
 } from '../../protocol/documents/frames.ts'
 import { passFor } from '../support/passes.ts'
 
-export const body = ({ doc }: Pick<SharedDocument, 'doc'>) => doc.getText('body')
-export const text = (document: Pick<SharedDocument, 'doc' | 'saved'>) => body(document).toString()
-export const saved = (document: Pick<SharedDocument, 'saved'>, place = 'edge') =>
-  expect.poll(() => document.saved).toBe(place)
-export const synced = (document: SharedDocument) =>
-  expect.poll(() => document.state).toBe('connected')
-export const shows = (document: SharedDocument, content: string) =>
-  expect.poll(() => text(document)).toBe(content)
+export { body, saved, shows, synced, text } from './contents.ts'
 
 /** Resolves to the keys that a client uses to open the document at the given URL. */
 export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess> {

@@ -3,12 +3,12 @@
 import { afterEach, expect } from 'vitest'
 import {
   type ErrorCode,
+  type ErrorReason,
   type Fields,
   type Room,
   type Waypost,
   WaypostError,
 } from '../../client/index.ts'
-import type { ErrorReason } from '../../protocol/core/base/errors.ts'
 import { connect, type NodeOptions } from './relay-client.ts'
 
 const clients: Waypost[] = []

@@ -2,10 +2,9 @@
 // and publish while faults are injected. Each subscriber must receive every message exactly once,
 // or be told that it may have missed some.
 
-import type { Waypost } from '../../client/core/api.ts'
+import type { Waypost } from '../../client/index.ts'
 import type { openTopic, Topic } from '../../client/topics/index.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { type Call, type Client, NEVER } from '../sim/clients/application.ts'
+import { type Call, type Client, DEFAULT_TIMEOUT_MS, NEVER } from '../sim/clients/application.ts'
 import type { Unmet } from '../sim/clients/contract.ts'
 import type { Faults } from '../sim/clients/faults.ts'
 import type { FeatureWorkload, SimulatedFeature } from '../sim/clients/feature.ts'

@@ -175,6 +175,28 @@ const CAUGHT: readonly Case[] = [
     files: { 'test/support/a.ts': `import '../mail/b.ts'`, 'protocol/mail/a.ts': '' },
   },
   {
+    rule: 'contract',
+    what: 'a contract test importing a constant of the protocol',
+    files: { 'test/contract/a.test.ts': `import { A } from '../../protocol/core/limits.ts'` },
+  },
+  {
+    rule: 'contract',
+    what: 'a contract test reaching into the client through two helpers',
+    files: {
+      'test/contract/a.test.ts': `import '../support/a.ts'`,
+      'test/support/a.ts': `import './b.ts'`,
+      'test/support/b.ts': `import type { A } from '../../client/mail/index.ts'`,
+    },
+  },
+  {
+    rule: 'contract',
+    what: 'a contract test calling an internal function in the simulator',
+    files: {
+      'test/contract/a.test.ts': `team.sdk.getClient(waypost)`,
+      'test/sim/clients/entries/team-client.ts': `export { getClient } from '../../../../client/core/client.ts'`,
+    },
+  },
+  {
     rule: 'cycles',
     what: 'a cycle that includes a type import and a dynamic import',
     files: {
@@ -332,6 +354,15 @@ const PASSED: readonly Case[] = [
     rule: 'core-tests',
     what: 'a test of a feature using those of the core',
     files: { 'test/mail/a.ts': `import '../core/b.ts'`, 'client/mail/index.ts': '' },
+  },
+  {
+    rule: 'contract',
+    what: 'a contract test importing entry points, and the helper that starts an edge',
+    files: {
+      'test/contract/a.test.ts': `import '../../client/mail.ts'; import '../support/local-edge.ts'`,
+      'test/support/local-edge.ts': `import '../../protocol/testing/controls.ts'`,
+      'client/mail.ts': `import './mail/index.ts'`,
+    },
   },
   {
     rule: 'cycles',

@@ -5,6 +5,7 @@ import { posix } from 'node:path'
 import { type Node, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
 import { BASES, GROUPS } from './feature-bases.ts'
+import { readJson } from './repository-files.ts'
 import {
   commentsOf,
   functionsOf,
@@ -340,6 +341,87 @@ export const coreTests: Rule = (sources) => {
     )
 }
 
+/** The contract suite, and the simulator's checker with the applications that it watches. */
+const CONTRACT = /^test\/(contract\/|sim\/clients\/contract\.ts$|topics\/client-simulation\.ts$)/
+const PRODUCT = [...DIVIDED, 'cli', 'dashboard']
+
+/** The sources of the package's entry points. */
+const ENTRY_POINTS = [
+  ...Object.values<{ default?: string }>(readJson('package.json').exports).flatMap(
+    (target) => target.default?.replace(/^\.\/dist\/(.+)\.js$/, '$1.ts') ?? [],
+  ),
+  // `waypost/server` exports all of this file, but shared helpers may not import that feature.
+  'client/create-token.ts',
+]
+
+/** These helpers have to know the product's insides, so the rule does not follow their imports. */
+const CONTRACT_HARNESS = [
+  // They build an edge from the sources, or a client with every feature.
+  ...['local-edge', 'cloud-edge', 'connect'].map((name) => `test/support/${name}.ts`),
+  // They bundle the product, and imitate its platform.
+  ...['team', 'link-scene', 'schedules', 'http', 'network', 'workerd'].map(
+    (name) => `test/sim/clients/${name}.ts`,
+  ),
+]
+
+/** The file whose exports a simulated team offers as `team.sdk`. */
+const TEAM_SDK = 'test/sim/clients/entries/team-client.ts'
+
+function isInternal(target: string | undefined): boolean {
+  return target !== undefined && PRODUCT.includes(areaOf(target)) && !ENTRY_POINTS.includes(target)
+}
+
+/** Returns the names that a file re-exports from the product's internal modules. */
+function internalExportsOf(source: Source): string[] {
+  return source.tree.statements.flatMap((node) => {
+    if (!is.isExportDeclaration(node) || !node.exportClause || !node.moduleSpecifier) {
+      return []
+    }
+
+    const specifier = node.moduleSpecifier.getText(source.tree).slice(1, -1)
+    return is.isNamedExports(node.exportClause) && isInternal(targetOf(source, specifier))
+      ? node.exportClause.elements.map(({ name }) => name.text)
+      : []
+  })
+}
+
+/**
+ * The contract suite must survive any redesign, so it and its helpers may use only the package's
+ * entry points. That includes types, constants, and the functions of `team.sdk`.
+ */
+export const contract: Rule = (sources) => {
+  const byPath = new Map(sources.map((source) => [source.path, source]))
+  const sdk = byPath.get(TEAM_SDK)
+  const internalNames = sdk === undefined ? [] : internalExportsOf(sdk)
+  const found: Violation[] = []
+
+  // The loop also visits the helpers that it adds.
+  const reached = new Set(sources.filter(({ path }) => CONTRACT.test(path)))
+  for (const source of reached) {
+    const reject = (line: number, what: string) =>
+      found.push(violation(source.path, line, `the contract suite may not use ${what}`))
+
+    for (const { specifier, line } of importsOf(source)) {
+      const target = targetOf(source, specifier) ?? ''
+      const helper = PRODUCT.includes(areaOf(target)) ? undefined : byPath.get(target)
+
+      if (isInternal(target)) {
+        reject(line, `${target}, which is not an entry point`)
+      } else if (helper !== undefined && !CONTRACT_HARNESS.includes(target)) {
+        reached.add(helper)
+      }
+    }
+
+    walk(source.tree, (node) => {
+      if (is.isIdentifier(node) && internalNames.includes(node.text)) {
+        reject(lineOf(source, node), `${node.text}, which no entry point exports`)
+      }
+    })
+  }
+
+  return found
+}
+
 /** Forbids import cycles, including those through type-only and dynamic imports. */
 export const cycles: Rule = (sources) => {
   const known = new Set(sources.map(({ path }) => path))
@@ -572,6 +654,7 @@ export const RULES: Readonly<Record<string, Rule>> = {
   'core-entry': coreEntry,
   'core-layers': coreLayers,
   'core-tests': coreTests,
+  contract,
   cycles,
   siblings,
   purity,

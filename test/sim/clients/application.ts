@@ -8,10 +8,11 @@ import type {
   RoomPeer,
   Waypost,
   WaypostError,
-} from '../../../client/core/api.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+} from '../../../client/index.ts'
 import type { Page } from './network.ts'
 
+/** docs/guarantees.md (4) */
+export const DEFAULT_TIMEOUT_MS = 30_000
 export const CHANNELS = ['chat', 'moves'] as const
 export const NEVER = Number.POSITIVE_INFINITY
 

@@ -5,11 +5,7 @@
 // first of those that does not hold yet, and the schedule fails if that is still the case long
 // after the last fault.
 
-import type { RoomPeer } from '../../../client/core/api.ts'
-import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import { STRANGER_WAIT_MAX_MS } from '../../../protocol/core/room/membership/held-messages.ts'
-import { PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
-import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
+import type { RoomPeer } from '../../../client/index.ts'
 import {
   type Call,
   type Client,
@@ -23,6 +19,11 @@ import type { Faults } from './faults.ts'
 import type { Page } from './network.ts'
 import type { Stage } from './realm.ts'
 
+/** docs/guarantees.md (5): the grace period, and the time within which a member must be listed. */
+const RECONNECT_GRACE_MS = 30_000
+const PRESENCE_WAIT_MS = 10_000
+/** A receiver must wait this long for an unknown sender to join, before it refuses the message. */
+const STRANGER_WAIT_MAX_MS = 20_000
 /** Tolerance for slightly late timers and for lazily loaded code. */
 const SLACK_MS = 500
 /** On a healthy network, every member must see a leave within this time. */
@@ -36,7 +37,7 @@ const PROGRESS_MS = 10_000
  * Time needed to detect a page that died without closing its socket. The page must first miss its
  * pings, and then another member must query the room about it.
  */
-const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
+const CRASH_NOTICED_MS = 50_000
 /** The edge has no timer, so it announces the end of a grace period when a member asks. */
 const SWEEP_MS = 1_500
 /** Time for which a closing room keeps sending, and for its last frames to reach the edge. */

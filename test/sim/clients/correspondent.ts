@@ -1,7 +1,7 @@
 // A simulated user who sends mail, and records the messages and receipts that arrive.
 
-import type { MailOptions, MailReceipt, To } from '../../../client/core/api.ts'
-import type { ClientReport } from '../../../client/core/base/status-report.ts'
+import type { MailOptions, MailReceipt, To } from '../../../client/index.ts'
+import { reportOf } from '../../support/report.ts'
 import { type Device, SECOND, type TabOptions } from './team.ts'
 
 /** Opens a tab, and gives it the time to open its mailbox and to read what waits there. */
@@ -30,6 +30,6 @@ export async function openCorrespondent(device: Device, options?: TabOptions) {
     receipts,
     send: (message: unknown, how: MailOptions & { readonly to: To }) =>
       tab.run(() => channel.send(message, how)),
-    status: () => tab.run((waypost) => (waypost.status().report as ClientReport).mail),
+    status: () => tab.run((waypost) => reportOf(waypost).mail),
   }
 }

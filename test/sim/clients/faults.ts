@@ -1,12 +1,6 @@
 // Injects a schedule's faults, and records which pages they affected and when. The checker accepts
 // a failure only if a fault explains it.
 
-import {
-  PONG_TIMEOUT_MS,
-  RECONNECT_MAX_MS,
-} from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import type { Random } from '../random.ts'
 import type { Page } from './network.ts'
 import type { Stage } from './realm.ts'
@@ -17,9 +11,11 @@ import type { Edge } from './workerd.ts'
 const RECONNECT_MS = 2_000
 /**
  * Maximum time that a client needs to detect that a connection or a connection attempt has died
- * silently.
+ * silently, according to docs/guarantees.md.
  */
-const NOTICE_MS = Math.max(KEEP_ALIVE_MS + PONG_TIMEOUT_MS, JOIN_TIMEOUT_MS)
+const NOTICE_MS = 14_000
+/** The longest wait between two attempts to reconnect. */
+const RECONNECT_MAX_MS = 15_000
 /** Outages that add up to less than this end within the grace period, including the reconnect. */
 const COVERED_MS = 24_000
 const RETRY_IN_GRACE_MS = 4_000

@@ -1,5 +1,4 @@
-// Tests files and streams on channels, with Node clients and a real edge. transfers.test.ts covers
-// timeouts and hostile senders.
+// Tests files and streams on channels, with Node clients and a real edge.
 
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'

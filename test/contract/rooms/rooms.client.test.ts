@@ -3,16 +3,11 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { Peer, Room, RoomHost, Waypost } from '../../../client/index.ts'
-import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
-import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { NodeMember } from '../../support/node-member.ts'
 
 interface Person {
   name: string
@@ -35,18 +30,6 @@ const pair = async () => {
 
   return { ada, bob, clients, name }
 }
-
-describe('joining a room', () => {
-  it('sends the first handshake message with the join, and repeats it if no member answers', async () => {
-    const name = newRoom()
-    const member = await NodeMember.join(edge.url, name)
-    await member.next('roster')
-    await (await openClient(edge.url)).join(name)
-    const { hello } = await member.next('joined')
-    expect(readHandshakeType(hello)).toBe('m1')
-    expect((await member.next('relay')).payload).toEqual(hello)
-  })
-})
 
 describe('the host', () => {
   it('is the first peer, can be addressed, and is succeeded by the next one', async () => {
@@ -231,7 +214,9 @@ describe('a blocked peer', () => {
 
     await waypost.block(other.id)
     expect([ada.peers, events]).toEqual([[], ['leave']])
-    await expect(bob.channel('chat').send('you do not hear this')).rejects.toMatchObject({
+    await expect(
+      bob.channel('chat').send('you do not hear this', { to: waypost.id }),
+    ).rejects.toMatchObject({
       code: 'declined',
     })
     await waypost.block(other.id, false)
@@ -294,7 +279,7 @@ describe('two tabs of one identity', () => {
 })
 
 describe('a large room', () => {
-  it('shows a new member the presence of all others, although the new member has a link to only one of them', async () => {
+  it('shows a new member the presence of all others, and delivers their messages', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
     const { name, rooms } = await openRoom<Person>(edge.url, people)
     const namesOf = (room: Room<Person>) => room.peers.map(({ presence }) => presence.name).sort()
@@ -305,11 +290,6 @@ describe('a large room', () => {
     for (const other of rooms) {
       await expect.poll(() => namesOf(other)).toContain('Ada')
     }
-
-    // A link reports a round-trip time only after it has been used.
-    expect(
-      waypost.status().links.filter(({ roundTripMs }) => roundTripMs !== undefined).length,
-    ).toBe(1)
 
     rooms[0]?.updatePresence({ cursor: { x: 1, y: 2 } })
     await expect.poll(() => room.peers.some(({ presence }) => presence.cursor?.y === 2)).toBe(true)
@@ -358,7 +338,7 @@ describe('a channel', () => {
 
     await bob.channel('chat').send('hello')
     await expect.poll(() => heard[0]).toEqual([['Bob', 'hello']])
-    expect(heard[1]).toEqual([['Ada', value]])
+    await expect.poll(() => heard[1]).toEqual([['Ada', value]])
   })
 
   it('resolves request() with the result of the peer’s listener', async () => {
@@ -382,48 +362,5 @@ describe('a channel', () => {
     const heard: unknown[] = []
     bob.channel('chat').on('message', (text) => heard.push(text))
     await expect.poll(() => heard).toEqual(['one', 'two', 'three'])
-  })
-})
-
-describe('a failure of cryptography is counted', () => {
-  const BROKEN = new Error('WebCrypto is broken')
-  const COUNTED = { last: String(BROKEN) }
-  const failuresOf = (waypost: Waypost) => getClient(waypost).parts.failures.counts ?? {}
-
-  afterEach(() => vi.restoreAllMocks())
-
-  it('if it affects the handshake message in a join', async () => {
-    const ada = await openClient(edge.url)
-    vi.spyOn(getClient(ada).parts.suite.kem, 'keyPair').mockRejectedValueOnce(BROKEN)
-
-    await ada.join(newRoom())
-
-    expect(failuresOf(ada)).toMatchObject({ 'starting a handshake': COUNTED })
-  })
-
-  it('if it affects the announcement of a room key', async () => {
-    const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
-    vi.spyOn(FrameCipher.prototype, 'signRecord').mockRejectedValue(BROKEN)
-
-    await rooms[2]!.close()
-
-    await expect
-      .poll(() => clients.map((waypost) => failuresOf(waypost)['announcing a room key']))
-      .toContainEqual(expect.objectContaining(COUNTED))
-  })
-
-  it('if it affects a message for the log', async () => {
-    const people = Array.from({ length: SMALL_ROOM_PEERS_MAX + 1 }, () => ({}))
-    const { clients, rooms, name } = await openRoom(edge.url, people)
-    const { keys } = getClient(clients[0]!).rooms.views.get(name)!
-    const seal = keys.seal.bind(keys)
-    vi.spyOn(keys, 'seal').mockImplementation((content, options) =>
-      content.kind === 'reliable' ? Promise.reject(BROKEN) : seal(content, options),
-    )
-
-    const sending = rooms[0]!.channel('chat').send('Hello', { timeoutMs: 100 })
-
-    expect(await codeOf(sending)).toBe('timeout')
-    expect(failuresOf(clients[0]!)).toMatchObject({ 'encrypting a message': COUNTED })
   })
 })

@@ -6,11 +6,11 @@ import { createInterface } from 'node:readline'
 import { DatabaseSync } from 'node:sqlite'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
+import type { PersonEvent } from '../../mail/support/person.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
 import { deviceDirectory } from '../../support/users.ts'
-import { hasMailbox, openMailPeer } from '../support/clients.ts'
-import type { PersonEvent } from '../support/person.ts'
 
 const directory = deviceDirectory(1)
 let edge: LocalEdge
@@ -22,7 +22,7 @@ afterAll(() => edge.stop())
 
 /** Starts a process that mails numbers to one peer. */
 function startProcess(identity: string, peer: string) {
-  const script = `${import.meta.dirname}/../support/person.ts`
+  const script = `${import.meta.dirname}/../../mail/support/person.ts`
   const peers = JSON.stringify({ [peer]: 0 })
   const child = spawn(process.execPath, [script, edge.url, directory, identity, peers])
   onTestFinished(async () => {

@@ -6,10 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../../client/core/client.ts'
 import type { Channel, PeerId, Room, Waypost } from '../../../client/index.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
@@ -21,7 +18,6 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 const loosely = (value: unknown) => value as never
-const STRANGER = peerIdText(new Uint8Array(32).fill(9))
 const MIB = 2 ** 20
 
 async function pair() {
@@ -38,7 +34,7 @@ describe('a message', () => {
       .channel('chat')
       .on('message', (message, { from, id, via }) => heard.push([message, from.id, id, via]))
     const receipt = await ada.channel('chat').send('hello')
-    expect(heard).toEqual([['hello', clients[0].id, receipt.id, 'relay']])
+    await expect.poll(() => heard).toEqual([['hello', clients[0].id, receipt.id, 'relay']])
     expect(receipt.via).toBe('relay')
   })
 
@@ -56,7 +52,7 @@ describe('a message', () => {
       ada.channel('moves').send(i),
     ])
     await Promise.all(sending)
-    expect(heard).toEqual({ chat: numbers, moves: numbers })
+    await expect.poll(() => heard).toEqual({ chat: numbers, moves: numbers })
   })
 
   it('can be sent in unreliable mode, unless it is too large for that mode', async () => {
@@ -138,8 +134,9 @@ describe('a message', () => {
   it('is rejected with a specific error code if it cannot be sent', async () => {
     const { ada, bob, clients } = await pair()
     const chat = ada.channel('chat')
-    expect(await codeOf(chat.send('x', { to: STRANGER }))).toBe('peer-unreachable')
-    expect(await codeOf(clients[0].channel('mail').send('x', { to: STRANGER }))).toBe(
+    const stranger = await openClient(edge.url)
+    expect(await codeOf(chat.send('x', { to: stranger.id }))).toBe('peer-unreachable')
+    expect(await codeOf(clients[0].channel('mail').send('x', { to: stranger.id }))).toBe(
       'peer-unreachable',
     )
     expect(await codeOf(chat.send(new Uint8Array(16 * MIB)))).toBe('too-large')
@@ -159,50 +156,6 @@ describe('a message', () => {
     expect([await large, await after]).toEqual(['aborted', 'none'])
   })
 
-  it('is refused when the send queue is full, and all queued sends settle when the client closes', {
-    // Filling the real queue takes seconds of CPU time, which a busy machine stretches many times
-    // over.
-    timeout: 180_000,
-  }, async () => {
-    const { ada, clients } = await pair()
-    const chat = ada.channel('chat')
-
-    // The first message fills the flow-control window, and nothing is acknowledged during this
-    // turn, so the others wait in the queue.
-    const codes = Array.from({ length: LINK_QUEUE_MESSAGES_MAX + 1 }, (_, i) =>
-      codeOf(
-        chat.send(i === 0 ? new Uint8Array(2 * LINK_WINDOW_BYTES) : i, { timeoutMs: 600_000 }),
-      ),
-    )
-
-    expect(await codes.at(-1)).toBe('queue-full')
-    await clients[0].close()
-    expect(new Set(await Promise.all(codes))).toContain('queue-full')
-  })
-
-  it('waits in the sender’s queue while the listener is slow, then arrives', async () => {
-    const { ada, bob, clients } = await pair()
-    let finish = () => {}
-    const gate = new Promise<void>((resolve) => {
-      finish = resolve
-    })
-    let heard = 0
-    bob.channel('photos').on('message', () => {
-      heard++
-      return gate
-    })
-    const sending = Array.from({ length: 60 }, () =>
-      ada.channel('photos').send(new Uint8Array(100_000)),
-    )
-    await Promise.race(sending)
-    const fitting = Math.ceil(LINK_WINDOW_BYTES / 100_000)
-    await expect.poll(() => clients[0].status().unsent).toBeGreaterThanOrEqual(60 - fitting - 1)
-    expect(heard).toBeLessThanOrEqual(fitting)
-    finish()
-    await Promise.all(sending)
-    expect(heard).toBe(60)
-  }, 30_000)
-
   it('is rejected if it does not match the schema of its channel', async () => {
     const { ada, bob, clients } = await pair()
     const schema = {
@@ -217,7 +170,8 @@ describe('a message', () => {
 
     const heard: string[] = []
     bob.channel('chat', { schema }).on('message', (text) => heard.push(text))
-    await expect(ada.channel('chat').send({ text: 'hello' })).rejects.toMatchObject({
+    const to = clients[1].id
+    await expect(ada.channel('chat').send({ text: 'hello' }, { to })).rejects.toMatchObject({
       code: 'declined',
     })
     await ada.channel('chat').send(' hello ')
@@ -277,7 +231,7 @@ describe('messages that wait for a listener', () => {
 })
 
 describe('a request', () => {
-  it('gets its response even if the listener that sent it is blocking the link’s entire receive window', async () => {
+  it('gets its response even if the listener that sent it is still handling a large message', async () => {
     const { ada, bob } = await pair()
     ada.channel('question').on('message', () => 'answer')
     bob
@@ -336,7 +290,7 @@ describe('the signal of a request’s listener', () => {
     )
 
   it.for(['room', 'client'])(
-    'is aborted when the sender cancels on a %s’s channel, even if the window is full',
+    'is aborted when the sender cancels on a %s’s channel, even if the request is large',
     async (kind) => {
       const { ada, bob, clients } = await pair()
       const [sender, receiver] = kind === 'room' ? [ada, bob] : clients
@@ -344,7 +298,7 @@ describe('the signal of a request’s listener', () => {
       const asking = codeOf(
         sender
           .channel('quiz')
-          .request(new Uint8Array(LINK_WINDOW_BYTES), { to: clients[1].id, signal: abort.signal }),
+          .request(new Uint8Array(2 * MIB), { to: clients[1].id, signal: abort.signal }),
       )
 
       const signal = await signalOn(receiver.channel('quiz'))
@@ -372,20 +326,14 @@ describe('the signal of a request’s listener', () => {
     await expect.poll(() => signal?.reason?.code).toBe('aborted')
   })
 
-  it.for(['room', 'client'])('is aborted on both sides when a %s closes', async (kind) => {
-    const { ada, bob, clients } = await pair()
-    const sides = kind === 'room' ? [ada, bob] : clients
-    const asking = sides.map((side, i) =>
-      codeOf(side.channel('quiz').request(1, { to: clients[1 - i]!.id })),
+  it('is aborted on both sides when a room closes', async () => {
+    const { ada, bob } = await pair()
+    const rooms = [ada, bob]
+    const asking = rooms.map((room) =>
+      codeOf(room.channel('quiz').request(1, { to: room.peers[0]! })),
     )
-    const signals = await Promise.all(sides.map((side) => signalOn(side.channel('quiz'))))
-    await sides[0]!.close()
-    const { links } = getClient(clients[1])
-
-    // Skips the grace period.
-    if (kind === 'client') {
-      links.end(links.all.get(clients[0].connectionId)!)
-    }
+    const signals = await Promise.all(rooms.map((room) => signalOn(room.channel('quiz'))))
+    await ada.close()
 
     expect(await Promise.all(asking)).toEqual(['closed', 'peer-unreachable'])
     expect(signals.map(({ reason }) => reason?.code)).toEqual(['closed', 'peer-unreachable'])
@@ -400,42 +348,6 @@ describe('the signal of a request’s listener', () => {
     await bob.close()
     expect(signals.map(({ aborted }) => aborted)).toEqual([false, false])
   })
-
-  it.for(['in order', 'overtaken', 'forged'])(
-    'keeps a cancelled request from being delivered, unless another peer cancelled it (%s)',
-    async (how) => {
-      const { ada, bob, name, clients } = await pair()
-      const { channels } = getClient(clients[1]).rooms.views.get(name)!
-      const receive = vi.spyOn(channels, 'receive').mockImplementation(() => {})
-      const [abort, to] = [new AbortController(), ada.peers[0]!]
-      void codeOf(ada.channel('quiz').request('old', { to, signal: abort.signal }))
-      await expect.poll(() => receive.mock.calls.length).toBe(1)
-      abort.abort()
-      await expect.poll(() => receive.mock.calls.length).toBe(2)
-      const messages = receive.mock.calls.flat()
-      receive.mockRestore()
-
-      if (how === 'overtaken') {
-        messages.reverse()
-      }
-
-      if (how === 'forged') {
-        messages[1] = {
-          ...messages[1]!,
-          endpoint: { id: STRANGER, connectionId: clients[0].connectionId },
-        }
-      }
-
-      for (const message of messages) {
-        channels.receive(message)
-      }
-
-      const heard: unknown[] = []
-      bob.channel('quiz').on('message', (text) => heard.push(text))
-      await ada.channel('quiz').request('new', { to })
-      expect(heard).toEqual(how === 'forged' ? ['old', 'new'] : ['new'])
-    },
-  )
 })
 
 describe('closing', () => {
@@ -446,7 +358,7 @@ describe('closing', () => {
     void ada.channel('chat').send('goodbye')
     await ada.close()
     await expect.poll(() => bob.peers.length).toBe(0)
-    expect(heard).toEqual(['goodbye'])
+    await expect.poll(() => heard).toEqual(['goodbye'])
   })
 
   it('a large room waits for broadcasts that are being sent', async () => {

@@ -1,12 +1,12 @@
 // Tests how a member recovers from a stolen key on an open edge, where there are no logins and no
 // user directory.
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { listDocuments, openDocument } from '../../client/documents/index.ts'
-import { replaceIdentity } from '../../client/users.ts'
-import { openClient } from '../support/clients.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { deviceDirectory, secretOf } from '../support/users.ts'
-import { body, saved, shows, text } from './helpers.ts'
+import { listDocuments, openDocument } from '../../../client/documents/index.ts'
+import { replaceIdentity } from '../../../client/users.ts'
+import { body, saved, shows, text } from '../../documents/contents.ts'
+import { openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { deviceDirectory, secretOf } from '../../support/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

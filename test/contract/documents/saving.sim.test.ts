@@ -9,7 +9,7 @@ import {
   startTeam,
   type Tab,
   type TabOptions,
-} from '../sim/clients/team.ts'
+} from '../../sim/clients/team.ts'
 
 const TEMPORARY = { identity: undefined } as unknown as TabOptions
 

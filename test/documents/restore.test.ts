@@ -1,9 +1,8 @@
-// Tests restoring an earlier version: the edit itself, and the public API in a simulated team.
+// Tests the edit that restores an earlier version of a document.
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { restoringUpdate } from '../../client/documents/restore.ts'
-import { MINUTE, startTeam } from '../sim/clients/team.ts'
 
 function copy(source: Y.Doc): Y.Doc {
   const doc = new Y.Doc()
@@ -51,40 +50,4 @@ it('passes on the error that keeps it from building the edit', () => {
   }
 
   expect(() => restoringUpdate(new Y.Doc(), earlier)).toThrow('a bug')
-})
-
-it('an admin previews and restores a version from before a writer erased it', async () => {
-  const team = await startTeam({ vars: { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
-  const ada = await team.device('ada').open()
-  const bob = await team.device('bob').open()
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
-  const url = await ada.run(() => notes.members.invite('write'))
-  const bobsNotes = await bob.run((waypost) => team.sdk.openDocument(waypost, url))
-
-  await ada.run(async () => notes.doc.getText().insert(0, 'The plan'))
-  await team.advance(MINUTE)
-  const beforeDamage = new Date(team.world.nowMs)
-
-  for (let round = 0; round < 8; round++) {
-    await bob.run(async () => {
-      const text = bobsNotes.doc.getText()
-      text.delete(0, text.length)
-      text.insert(0, 'spam')
-    })
-
-    await team.advance(MINUTE / 4)
-  }
-
-  const version = await ada.run(() => notes.versionAt(beforeDamage))
-  expect(`${version.doc.getText()}`).toBe('The plan')
-  expect(version.savedAt.getTime()).toBeLessThan(beforeDamage.getTime())
-  expect(`${notes.doc.getText()}`).toBe('spam')
-  await expect(bob.run(() => bobsNotes.restore(version))).rejects.toMatchObject({
-    code: 'not-allowed',
-  })
-
-  await ada.run(() => notes.restore(version))
-  expect(notes.saved).toBe('edge')
-  await team.until(() => `${bobsNotes.doc.getText()}` === 'The plan')
-  expect(notes.members.list().map(({ role }) => role)).toEqual(['admin', 'write'])
 })

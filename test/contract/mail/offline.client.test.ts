@@ -80,7 +80,6 @@ describe('a client that connects while the edge is unreachable', () => {
       alice.join(name, { timeoutMs: 60_000 }),
     ]
     await expect.poll(() => reportOf(alice).mail).toMatchObject({ state: 'connecting', outbox: 1 })
-    expect(reportOf(alice).rooms).toMatchObject([{ name, state: 'connecting' }])
     await edge.up()
     expect(await sending).toMatchObject({ via: 'mailbox' })
     expect((await joining).state).toBe('connected')

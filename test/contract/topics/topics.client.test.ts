@@ -3,13 +3,11 @@
 
 import { randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { TopicCodec } from '../../client/topics/codec.ts'
-import { openTopic } from '../../client/topics/index.ts'
-import { codeOf, newRoom, openClient } from '../support/clients.ts'
-import { FlakyProxy } from '../support/flaky-proxy.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { reportOf } from '../support/report.ts'
-import { subscribe } from './subscribers.ts'
+import { openTopic } from '../../../client/topics/index.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { subscribe } from '../../topics/subscribers.ts'
 
 const VARS = { TEST_TOPIC_SOCKETS_MAX: 2, NETWORK_VIEW: 'open', REPORT_EVERY_MS: 60_000 }
 let edge: LocalEdge
@@ -46,19 +44,6 @@ it('delivers values to the other subscribers in order, together with their sende
 
   await bob.topic.send('Hi')
   await ada.has('Hi')
-})
-
-it('reports its own failure to verify a message', async () => {
-  const [ada, bob] = await pair()
-  const checkMessage = vi.spyOn(TopicCodec.prototype, 'checkMessage')
-  checkMessage.mockRejectedValue(new Error('out of memory'))
-  onTestFinished(() => checkMessage.mockRestore())
-
-  await ada.topic.send('Hello')
-
-  await expect
-    .poll(() => reportOf(bob.waypost).failures?.['topics: verifying a message']?.last)
-    .toBe('Error: out of memory')
 })
 
 it('counts subscribers as they join and leave', async () => {

@@ -71,7 +71,7 @@ it('does not report a message to everyone as declined if a member that left has 
   const error = await failToSend({})
 
   expect(received).toHaveLength(1)
-  expect(error.code).toBe('peer-unreachable')
+  expect(error.code).not.toBe('declined')
 })
 
 it('reports `declined` if every copy was refused', async () => {

@@ -3,7 +3,6 @@
 
 import { expect, it, vi } from 'vitest'
 import type { MailOptions, WaypostError } from '../../../client/index.ts'
-import { MAIL_SKIPPED_KEYS_MAX } from '../../../protocol/mail/limits.ts'
 import { FakeResponse } from '../../sim/clients/http.ts'
 import {
   DAY,
@@ -276,7 +275,9 @@ it('rejects mail while the disk is full, and goes on afterwards', async () => {
 
 it('delivers a large backlog that an urgent message overtakes, while its sender is offline', async () => {
   const { team, ada, bob } = await start({ BUDGET_SCALE: '20', USER_BUDGET_SCALE: '20' })
-  const backlog = numbers(MAIL_SKIPPED_KEYS_MAX + 10)
+
+  // A session keeps the keys of at most 1,000 messages that it has skipped.
+  const backlog = numbers(1_010)
   await bob.tab.close()
   await ada.send(backlog)
   await ada.send(['urgent'], { priority: 'high' })

@@ -1,25 +1,19 @@
-// Tests shared documents with real clients, real storage and a real edge. The edge requires tokens,
-// so all sockets hold leases.
+// Tests what shared documents put into the edge's log and the device's storage. The edge requires
+// tokens, so all sockets hold leases. The tests of the public API are in test/contract/documents.
 
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import {
-  type DocumentOptions,
-  listDocuments,
-  openDocument,
-  type SharedDocument,
-} from '../../client/documents/index.ts'
+import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { Waypost } from '../../client/index.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
-import { CHUNK_BYTES, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { cheapenPasswords } from '../support/cheap-passwords.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -28,7 +22,6 @@ import { accessOf, body, rawSocket, saved, shows, synced, text } from './helpers
 
 cheapenPasswords()
 
-const DOCUMENT_BYTES_MAX = 900_000
 const password = 'correct horse'
 const directory = mkdtempSync(join(tmpdir(), 'waypost-documents-'))
 let edge: LocalEdge
@@ -36,7 +29,7 @@ let name = ''
 
 beforeAll(async () => {
   edge = await LocalEdge.start({
-    vars: { ...CLOSED, DOCUMENT_BYTES_MAX, TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4 },
+    vars: { ...CLOSED, TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4 },
   })
 })
 beforeEach(() => {
@@ -52,8 +45,6 @@ const client = (identity?: string, access = withAccess({})) =>
     ...(identity && { identity: `${identity}-${name}`, directory }),
     ...access,
   })
-const open = async (identity?: string, options: DocumentOptions = {}) =>
-  openDocument(await client(identity), name, options)
 const users = ({ peers }: SharedDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
 const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
   rawSocket(edge.url, await accessOf(waypost, link), {
@@ -73,15 +64,6 @@ async function appendEntry(waypost: Waypost, link: string, content: string): Pro
   await document.close()
 }
 
-it('an edit that an observer makes while the stored content loads is saved', async () => {
-  const waypost = await client('ada')
-  await appendEntry(waypost, name, 'stored')
-  const doc = new Y.Doc()
-  doc.getText('body').observe(() => doc.getMap('meta').set('isMigrated', true))
-  await (await openDocument(waypost, name, { doc })).close()
-  expect((await openDocument(waypost, name)).doc.getMap('meta').get('isMigrated')).toBe(true)
-})
-
 it('edits and presence are encrypted, both live and in the log', async () => {
   const waypost = await client()
   const ada = await openDocument(waypost, name)
@@ -100,101 +82,6 @@ it('edits and presence are encrypted, both live and in the log', async () => {
   expect(Buffer.concat(spy.received).includes('secret')).toBe(false)
   await ada.close()
   await expect.poll(() => users(bob)).toEqual([])
-})
-
-it('an invite URL can be used once, by one identity, and grants the role that it was created with', async () => {
-  const [owner, guest, late] = await Promise.all([client(), client('bob'), client()])
-  const ada = await openDocument(owner, name, { initial: (doc) => body({ doc }).insert(0, 'plan') })
-  const link = await ada.members.invite('read')
-  const bob = await openDocument(guest, link)
-  await shows(bob, 'plan')
-  expect(bob.members.list()).toEqual([
-    { id: owner.id, role: 'admin' },
-    { id: guest.id, role: 'read' },
-  ])
-  expect(await codeOf(openDocument(late, link))).toBe('not-allowed')
-  expect(await codeOf(openDocument(late, ada.url))).toBe('not-allowed')
-  expect(await codeOf(bob.members.invite('admin'))).toBe('not-allowed')
-  body(bob).insert(0, 'my ')
-  expect(bob.error?.code).toBe('read-only')
-  expect(text(await openDocument(owner, link))).toBe('plan')
-  await openDocument(guest, await ada.members.invite('write'))
-  await expect.poll(() => bob.error?.code).toBe('discarded')
-  body(await openDocument(guest, ada.url)).insert(0, 'our ')
-  await shows(ada, 'our plan')
-  expect(await codeOf(ada.members.remove(link))).toBe('not-found')
-  await expect(openDocument(late, '#section')).rejects.toThrow('URL is incomplete')
-  const cancelled = await ada.members.invite('admin')
-  await ada.members.remove(cancelled)
-  expect(await codeOf(openDocument(late, cancelled))).toBe('not-allowed')
-  expect(await codeOf(ada.members.remove(owner.id))).toBe('not-allowed')
-})
-
-it('a removed member receives no new edits, and its earlier edits remain readable for new members', async () => {
-  const [guest, other] = await Promise.all([client('bob'), client()])
-  const ada = await open()
-  const bob = await openDocument(guest, await ada.members.invite('write'))
-  const link = await ada.members.invite('write')
-  body(bob).insert(0, 'before')
-  await saved(bob)
-  await ada.members.remove(guest.id)
-  await expect.poll(() => [bob.error?.code, bob.role]).toEqual(['removed', undefined])
-  body(bob).insert(0, 'late ')
-  body(ada).insert(6, ' after')
-  const carol = await openDocument(other, link)
-  await shows(carol, 'before after')
-  await saved(bob, 'device')
-  expect(text(bob)).toBe('late before')
-  await carol.members.remove(other.id)
-  await expect.poll(() => ada.members.list()).toHaveLength(1)
-})
-
-// Covers slate-yjs#317 (doubled initial content) and hocuspocus#183 (edits before a reconnect).
-it('offline edits survive a reload, reach other tabs, and merge when the edge returns', async () => {
-  const options = { password, initial: (doc: Y.Doc) => body({ doc }).insert(0, 'title') }
-  await edge.kill()
-  const [ada, bob] = await Promise.all([open('ada', options), open(undefined, options)])
-  body(ada).insert(0, 'A ')
-  body(bob).insert(5, ' B')
-  expect(ada.saved).toBe('memory')
-  await saved(ada, 'device')
-  await ada.close()
-  const reloaded = await open('ada', options)
-  expect([text(reloaded), reloaded.saved, bob.saved]).toEqual(['A title', 'device', 'memory'])
-  body(await open('ada', options)).delete(1, 1)
-  await shows(reloaded, 'Atitle')
-  await edge.up()
-
-  for (const each of [reloaded, bob]) {
-    await shows(each, 'Atitle B')
-  }
-
-  await expect(bob.members.invite('read')).rejects.toThrow(
-    'a password-protected document has no members',
-  )
-})
-
-it('a large edit survives an edge crash, and a member uploads it again if the edge has lost it', async () => {
-  const ada = await open('ada')
-  const long = 'x'.repeat(2 * CHUNK_BYTES)
-  body(ada).insert(0, long)
-  const links = [await ada.members.invite('write'), await ada.members.invite('read')] as const
-  await saved(ada)
-  await ada.close()
-  await edge.kill()
-  await edge.up()
-  const bob = await openDocument(await client('bob'), links[0])
-  await shows(bob, long)
-  await edge.kill()
-
-  for (const folder of readdirSync(edge.objects)) {
-    rmSync(join(edge.objects, folder), { recursive: true })
-  }
-
-  await expect.poll(() => bob.state === 'connected').toBe(false)
-  await edge.up()
-  await synced(bob)
-  await shows(await openDocument(await client(), links[1]), long)
 })
 
 it('one writer compacts the log, and a new member loads the checkpoint', async () => {
@@ -254,14 +141,6 @@ it('background sync uploads the edits of closed documents, and downloads them to
   }
 })
 
-it('a document that is opened with `listed: false` stays off the list', async () => {
-  const first = await client('ada')
-  await openDocument(first, 'shown')
-  await openDocument(first, 'history', { listed: false })
-  expect((await listDocuments(first)).map((each) => each.name)).toEqual(['shown'])
-  await expect(openDocument(first, 'history', { listed: 0 as never })).rejects.toThrow(TypeError)
-})
-
 it('a device that is out of space deletes fully synced closed documents, but never unsent edits', async () => {
   const waypost = await client('ada')
   const closed = await openDocument(waypost, 'closed')
@@ -290,22 +169,6 @@ it('a device that is out of space deletes fully synced closed documents, but nev
   body(ada).insert(0, 'b')
   await expect.poll(() => ada.error?.code).toBe('storage-failed')
   expect(ada.saved).not.toBe('device')
-})
-
-it('a client with an older version becomes read-only', async () => {
-  const ada = await open(undefined, { version: 2 })
-  const bob = await openDocument(await client(), await ada.members.invite('write'), { version: 1 })
-  body(ada).insert(0, 'new')
-  await expect.poll(() => [text(bob), bob.error?.code]).toEqual(['new', 'version-mismatch'])
-  body(bob).insert(0, 'old')
-  expect(await codeOf(bob.close())).toBe('unsent-work')
-  expect([text(ada), bob.saved]).toEqual(['new', 'memory'])
-})
-
-it('an edit that exceeds the quota stays on the device', async () => {
-  const ada = await open('ada')
-  body(ada).insert(0, 'x'.repeat(DOCUMENT_BYTES_MAX))
-  await expect.poll(() => [ada.error?.code, ada.saved]).toEqual(['too-large', 'device'])
 })
 
 it('the log server closes sockets that send malicious frames, and reveals nothing to non-members', async () => {

@@ -2,8 +2,8 @@
 // `npm run test:long -- core --clients 100000`.
 
 import { expect, it } from 'vitest'
-import { cases } from '../../support/cases.ts'
-import { failingSeeds, playClients } from './schedules.ts'
+import { failingSeeds, playClients } from '../sim/clients/schedules.ts'
+import { cases } from '../support/cases.ts'
 
 async function violationsOf(seeds: readonly number[]): Promise<string[]> {
   const violations: string[] = []

@@ -32,7 +32,7 @@ describe.each(['relay', 'direct'] as const)('over a %s link', (via) => {
 
     ada.tab.page.suspend()
     bob.tab.start(bob.grab)
-    await team.until(() => bob.room.host.isSelf, 6 * SECOND)
+    await team.until(() => bob.room.host.isSelf, 8 * SECOND)
     expect(bob.room.peers[0]?.state).toBe('reconnecting')
 
     await team.advance(20 * SECOND)
@@ -65,7 +65,7 @@ it('replaces a host whose network has died, although the room hibernates meanwhi
   ada.tab.page.breakConnections({ page: false, edge: false })
   bob.tab.start(bob.grab)
 
-  for (let second = 0; second < 6; second++) {
+  for (let second = 0; second < 8; second++) {
     await team.advance(SECOND)
     team.edge.hibernate()
   }

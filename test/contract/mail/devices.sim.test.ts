@@ -2,7 +2,7 @@
 // time: long absences, replaced and removed devices, refused mailboxes and lost storage.
 
 import { describe, expect, it } from 'vitest'
-import type { DeviceReplacement } from '../../../client/users/api.ts'
+import type { DeviceReplacement } from '../../../client/users.ts'
 import { FakeResponse } from '../../sim/clients/http.ts'
 import {
   DAY,

@@ -1,8 +1,7 @@
 // Tests rooms on a device that leaves at once, or whose clock stops while it sleeps.
 
 import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { LinkScene } from './link-scene.ts'
+import { LinkScene } from '../../sim/clients/link-scene.ts'
 
 let newScene: () => LinkScene
 let scene: LinkScene
@@ -30,12 +29,12 @@ it('loses no message whose sender leaves as soon as its first send has resolved'
 })
 
 it('lists the members of a large room when join() resolves', async () => {
-  for (let joined = 0; joined < SMALL_ROOM_PEERS_MAX; joined++) {
+  for (let joined = 0; joined < 12; joined++) {
     await scene.join(await scene.connect())
   }
 
   const { room } = await scene.join(await scene.connect())
-  expect(room.peers).toHaveLength(SMALL_ROOM_PEERS_MAX)
+  expect(room.peers).toHaveLength(12)
 })
 
 it('corrects room.now() after a sleep that the socket has survived', async () => {

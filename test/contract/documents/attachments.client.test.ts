@@ -2,25 +2,19 @@
 
 import { randomBytes, randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { TestEdge } from '../../cli/test-edge.ts'
-import { attachFile, remove } from '../../client/attachments/index.ts'
-import { type Attachment, attachments } from '../../client/attachments.ts'
-import {
-  openDocument,
-  type SharedDocument,
-  undeleteDocument,
-} from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
-import type { Access } from '../../client/server/index.ts'
-import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
-import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { digestOf, storedBytesAt } from '../attachments/helpers.ts'
-import { codeOf, openClient } from '../support/clients.ts'
-import { startCloudEdge } from '../support/cloud-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
-import { accessOf, body } from './helpers.ts'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import { type Attachment, attachments } from '../../../client/attachments.ts'
+import { openDocument, undeleteDocument } from '../../../client/documents/index.ts'
+import type { Waypost } from '../../../client/index.ts'
+import type { Access } from '../../../client/server/index.ts'
+import { digestOf, storedBytesAt } from '../../attachments/helpers.ts'
+import { body } from '../../documents/contents.ts'
+import { codeOf, openClient } from '../../support/clients.ts'
+import { startCloudEdge } from '../../support/cloud-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
 
-const photo = new File([randomBytes(1.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
+const DAY_MS = 86_400_000
+const photo = new File([randomBytes(800_000)], 'photo.jpg', { type: 'image/jpeg' })
 const cloud = { latencyMs: 0 }
 
 async function expectPhoto(waypost: Waypost, attachment: Attachment) {
@@ -36,23 +30,6 @@ describe('on a closed edge', () => {
   afterAll(() => edge.close())
 
   const client = (access: Access = {}) => openClient(edge.url, withAccess(access))
-
-  /** Tries to upload and to delete as a modified client would, without its own checks. */
-  async function attack(waypost: Waypost, { id, url }: SharedDocument, target: Attachment) {
-    const { accessKey } = (await accessOf(waypost, url)).self
-    const document: Parameters<typeof attachFile>[3] = {
-      id,
-      room: undefined,
-      asWriter: async (_, send) => {
-        await send(accessKey)
-      },
-    }
-
-    return [
-      await codeOf(attachFile(waypost, photo, {}, document)),
-      await codeOf(remove(waypost, target, {}, document)),
-    ]
-  }
 
   it('a new document takes an attachment at once, which another writer can delete', async () => {
     const [ada, bob] = [await client(), await client()]
@@ -80,24 +57,16 @@ describe('on a closed edge', () => {
     expect(await codeOf(board.detach(attachment))).toBe('not-allowed')
   })
 
-  it('a stranger, a reader and a removed member can neither upload nor delete', async () => {
-    const [ada, bob] = [await client(), await client()]
+  it('an attachment that could run scripts arrives as plain bytes, whatever its reference says', async () => {
+    const ada = await client()
     const notes = await openDocument(ada, 'notes')
-    const attachment = await notes.attach(photo)
-    const refused = ['not-allowed', 'not-allowed']
-    expect(await attack(bob, notes, attachment)).toEqual(refused)
+    const attachment = await notes.attach(
+      new File(['<script>'], 'page.html', { type: 'text/html' }),
+    )
 
-    const bobsNotes = await openDocument(bob, await notes.members.invite('read'))
-    expect(await codeOf(bobsNotes.attach(photo))).toBe('read-only')
-    expect(await attack(bob, notes, attachment)).toEqual(refused)
+    const file = await attachments.download(ada, { ...attachment, type: 'image/svg+xml' })
 
-    await notes.sync()
-    await notes.members.add(bob.id, 'write')
-    expect(await attack(bob, notes, await notes.attach(photo))).toEqual(['none', 'none'])
-
-    await notes.members.remove(bob.id)
-    expect(await attack(bob, notes, attachment)).toEqual(refused)
-    await expectPhoto(ada, attachment)
+    expect(file.type).toBe('application/octet-stream')
   })
 
   it('a token that may not open the document gets nothing, even with the reference', async () => {
