@@ -9,7 +9,7 @@ import type { Feature, Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock-watch.ts'
 import { Failures } from './core/base/failures.ts'
 import { requireSubtle } from './core/base/platform.ts'
-import type { EarlyParts, ReplaceOption } from './core/client-parts.ts'
+import type { LocalParts, ReplaceOption } from './core/client-parts.ts'
 import type { EdgeSockets } from './core/edge/edge-client.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
@@ -49,7 +49,7 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   // A client normally runs a timer to notice that its computer has slept, which cannot happen here.
   disableClockWatch()
 
-  const parts: EarlyParts = {
+  const parts: LocalParts = {
     ...(await openIdentity(secret, rows)),
     network,
     replace,

@@ -30,7 +30,7 @@ export function followAccess(client: WaypostClient, session: LoginSession): void
   }
 
   tokens.setRefusalListener(enterOrLeaveWaitingRoom)
-  enterOrLeaveWaitingRoom() // An early join may have been refused already.
+  enterOrLeaveWaitingRoom() // A request may have been refused already.
 
   session.addGrantListener((grant) => {
     // Only what was refused counts. Each retry fetches a grant, so if any new name counted, a

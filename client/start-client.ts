@@ -1,33 +1,23 @@
-// Creates a client from its parts and its features. A page's first script (connect.ts) downloads
-// this module, and with it the whole core.
+// Creates a client from its parts and its features.
 
 import type { ConnectOptions } from './core/api.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { missingFeatureError } from './core/base/missing-feature.ts'
 import { WaypostClient } from './core/client.ts'
-import type { ClientParts, EarlyParts } from './core/client-parts.ts'
-import type { Edge } from './core/edge/edge.ts'
+import type { ClientParts, LocalParts } from './core/client-parts.ts'
 import { loadRequestCode as loadHttpRequestCode } from './core/edge/edge-server.ts'
 import { Edges } from './core/edge/edges.ts'
-import { loadWebRtc } from './core/webrtc/load.ts'
+import { checkedIceServers } from './core/webrtc/ice-servers.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
 
 const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))
 const loadReports = (options: LoadOptions) =>
   loadCode<FeatureCode>(() => import('./reports.ts'), options)
 
-/** What connect.ts has prepared while this module was downloading. */
-export interface PreparedClient {
-  /** All parts of a client except for its edges and its ICE servers. */
-  readonly parts: EarlyParts
-  readonly urls: readonly URL[]
-  /** The edge of the first URL, at which rooms are joined while this module downloads. */
-  readonly firstEdge: Edge
-}
-
 /** Resolves when the client may be handed to the application. */
 export async function startClient(
-  { parts, urls, firstEdge }: PreparedClient,
+  parts: LocalParts,
+  urls: readonly URL[],
   features: LoadedFeatures,
   options: ConnectOptions,
 ): Promise<WaypostClient> {
@@ -40,11 +30,10 @@ export async function startClient(
     feature.checkEdges?.(urls)
   }
 
-  const iceServers =
-    options.iceServers && (await loadWebRtc()).checkedIceServers(options.iceServers)
+  const iceServers = options.iceServers && checkedIceServers(options.iceServers)
   signal?.throwIfAborted()
 
-  const edges = new Edges(urls, parts, firstEdge)
+  const edges = new Edges(urls, parts)
   const client = createClient({ ...parts, edges, iceServers }, features)
   startBackgroundWork(client)
 

@@ -1,6 +1,4 @@
-// What a client is made of. A page gets these parts in two stages. Its first script (../connect.ts)
-// opens the `EarlyParts`, which are enough to begin a join. The rest of the client, called the
-// *core*, downloads meanwhile, and completes them to `ClientParts`.
+// What a client is made of.
 //
 // The identity is the key pair behind the client's peer id. It is *persistent* if it is stored on
 // the device, and *ephemeral* if it lasts only as long as the client.
@@ -11,7 +9,6 @@ import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
-import type { EarlyJoins } from './edge/early-joins.ts'
 import type { EdgeSockets } from './edge/edge-client.ts'
 import type { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/token-provider.ts'
@@ -38,8 +35,6 @@ export interface ClientOptions {
   readonly tokens?: TokenProvider | undefined
   /** Set if the application has passed `auth`. */
   readonly login?: Login | undefined
-  /** The joins that began while the core was still downloading. */
-  readonly earlyJoins?: EarlyJoins
   readonly replace?: ReplaceOption | undefined
   /** Calls `connect()` for a second client, with the same arguments apart from the overrides. */
   connectAgain?(overrides: { [name in keyof ConnectOptions]?: unknown }): Promise<Waypost>
@@ -53,8 +48,8 @@ export interface ReplaceOption {
   readonly note?: Uint8Array
 }
 
-/** The parts that a page's first script opens, before the core has arrived. */
-export interface EarlyParts extends ClientOptions, IdentityInUse {
+/** The parts that do not depend on an edge. */
+export interface LocalParts extends ClientOptions, IdentityInUse {
   /** True if the identity is stored on this device. */
   readonly isPersistent: boolean
   /**
@@ -70,7 +65,7 @@ export interface EarlyParts extends ClientOptions, IdentityInUse {
   readonly failures: Failures
 }
 
-export interface ClientParts extends EarlyParts {
+export interface ClientParts extends LocalParts {
   readonly edges: Edges
   /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
@@ -81,7 +76,7 @@ export async function openParts(
   choice: IdentityChoice | undefined,
   options: ClientOptions,
   signal?: AbortSignal,
-): Promise<EarlyParts> {
+): Promise<LocalParts> {
   const isPersistent = choice !== undefined
   const [suite, openIdentity] = await Promise.all([
     openSuite(),

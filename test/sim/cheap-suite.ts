@@ -95,6 +95,7 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
   return {
     ...toy,
     hash,
+    gcm: { key: async (key) => aeadKey(key.slice()) },
     aead: { key: async (key) => aeadKey(key) },
     kem: {
       async keyPair(seed) {
@@ -113,7 +114,7 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
         }
       },
     },
-    signatures: identitySignatures(hash, cheapMlDsa(sizes), cheapEd25519),
+    signatures: identitySignatures(hash, cheapMlDsa(sizes), cheapEd25519, sizes),
     ed25519: cheapEd25519,
   }
 }

@@ -49,6 +49,7 @@ const toyEd25519: Ed25519 = {
 export function toySuite(random: (length: number) => Uint8Array): Suite {
   return {
     hash: toyHash,
+    gcm: { key: async (bytes) => aeadKey(bytes.slice()) },
     aead: { key: async (bytes) => aeadKey(bytes.slice()) },
     kem: {
       keyPair: async (seed) => kemKeyPair(seed),

@@ -142,9 +142,8 @@ export interface Feature {
 /** The result of `connect()`: a promise of the client, through which you can already join rooms. */
 export interface Connecting<Client extends Waypost = Waypost> extends Promise<Client> {
   /**
-   * Joins a room like `waypost.join()`, but sooner, because the request leaves while most of the
-   * client is still downloading. It also rejects if `connect()` does. `timeoutMs` and `signal`
-   * apply from this call on.
+   * Waits for the client, and joins a room like `waypost.join()`. It also rejects if `connect()`
+   * does. `timeoutMs` and `signal` apply from this call on.
    *
    * @example
    * const connecting = connect('/edge')

@@ -16,22 +16,20 @@ const INFO_TIMEOUT_MS = 10_000
 export const loadRequestCode = (options?: LoadOptions) =>
   loadCode(() => import('./requests.ts'), options)
 
-/** Its fields use `declare`, which emits no code, because this is part of a page's first script. */
 export class EdgeServer {
   /** The edge's base URL, which always ends in a slash. */
-  declare readonly url: URL
-  /** Not readonly, because a page creates its first edge before the client is complete. */
-  declare client: EdgeClient
-  declare info: EdgeInfo | undefined
+  readonly url: URL
+  readonly client: EdgeClient
+  info: EdgeInfo | undefined
   /**
    * Why the last request for `info` failed. This error also explains a failed WebSocket, which
    * reports no cause of its own.
    */
-  declare infoError: WaypostError | undefined
+  infoError: WaypostError | undefined
   /** Why the last HTTP request of a feature failed. edge-fetch.ts sets and clears it. */
-  declare httpError: WaypostError | undefined
+  httpError: WaypostError | undefined
   /** Opens sockets over HTTP. diagnosis.ts sets it while the network blocks WebSockets. */
-  declare tunnel: TunnelTransport | undefined
+  tunnel: TunnelTransport | undefined
 
   constructor(url: URL, client: EdgeClient) {
     this.url = url

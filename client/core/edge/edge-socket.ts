@@ -6,8 +6,7 @@
 //
 // 1. `#obtainCredentials` gets the edge's credential for this client (the *pass*), and the
 //    application's credential for the user (the *token*).
-// 2. `open` opens a WebSocket, or an HTTP tunnel if the network blocks WebSockets. The first
-//    attempt may take over a socket that the page opened while it was loading (early-join.ts).
+// 2. `open` opens a WebSocket, or an HTTP tunnel if the network blocks WebSockets.
 // 3. `onAccepted` records that the edge has welcomed the socket. An edge that checks users keeps
 //    it open for a limited time (a *lease*), which we renew when the edge asks us to.
 
@@ -22,13 +21,11 @@ import {
   REFUSAL,
   RENEW_LEASE_PREFIX,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import type { EarlyJoin, EarlySocket } from './early-join.ts'
 import type { Edge } from './edge.ts'
 import { followLeaseNotice } from './lease-notice.ts'
 import {
   type AdmissionOptions,
   getBackgroundKind,
-  getCredentials,
   isPermanentFailure,
 } from './socket-admission.ts'
 import { errorForCloseCode, type FailedOutcome } from './socket-error.ts'
@@ -40,7 +37,6 @@ export type EdgeSocketInput =
       readonly kind: 'socketMessage'
       readonly socket: number
       readonly bytes: Uint8Array
-      readonly receivedAtMs?: number | undefined
     }
 
 export type EdgeSocketEffect =
@@ -66,12 +62,6 @@ type Phase =
   /** The machine has given up on the socket, for example because its pings went unanswered. */
   | 'abandoned'
 
-interface SocketMessage {
-  readonly data: string | ArrayBuffer
-  /** Set if the message was buffered. */
-  readonly receivedAtMs?: number
-}
-
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. Only this class changes it. */
   edge: Edge
@@ -86,8 +76,6 @@ export class EdgeSocket {
   /** True from `onAccepted` until the socket is lost or stopped. */
   #isAccepted = false
   #hasEverBeenAccepted = false
-  /** Cleared by the first `open`. */
-  #unusedEarlyJoin: EarlyJoin | undefined
   /** Cancels the request for credentials. Undefined once that request has succeeded. */
   #credentialsRequest: AbortController | undefined
   /** Cancels the pending renewal of the lease. */
@@ -101,7 +89,6 @@ export class EdgeSocket {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
     this.#backgroundKind = getBackgroundKind(options)
-    this.#unusedEarlyJoin = options.earlyJoin
   }
 
   /** The most likely reason why the socket is not connected: the error of the earliest step. */
@@ -148,7 +135,7 @@ export class EdgeSocket {
 
   /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
   async #obtainCredentials(): Promise<void> {
-    const { edges, edge = edges.current, earlyJoin, dispatch } = this.#options
+    const { edges, edge = edges.current, scope, room, dispatch } = this.#options
     this.edge = edge
     this.#phase = 'admitting'
 
@@ -168,7 +155,7 @@ export class EdgeSocket {
         throw earlierDenial
       }
 
-      const credentials = await getCredentials(edge, this.#options, signal)
+      const credentials = await edge.credentials({ room, signal }, scope, this)
       if (!signal.aborted) {
         this.#credentialsRequest = undefined
         this.#attemptError = undefined
@@ -177,8 +164,6 @@ export class EdgeSocket {
         dispatch({ kind: 'pass', pass: credentials, renewAtMs: edge.renewAtMs })
       }
     } catch (error) {
-      earlyJoin?.abandon()
-
       if (!signal.aborted) {
         this.#attemptError = error
         const isPermanent = error === earlierDenial || isPermanentFailure(error, this.#options)
@@ -192,12 +177,10 @@ export class EdgeSocket {
   /** Opens a socket, which the machine knows as `socketId`. The subprotocols carry the pass. */
   open(socketId: number, subprotocols: string[]): void {
     const url = this.edge.socketUrlOf(this.#options.path)
-    const early = this.#adoptEarlySocket(subprotocols)
     this.#phase = 'opening'
 
     try {
       this.#socket =
-        early?.socket ??
         this.edge.tunnel?.open(url, subprotocols) ??
         this.edge.openWebSocket(url, subprotocols)
     } catch (cause) {
@@ -209,33 +192,19 @@ export class EdgeSocket {
       return
     }
 
-    this.#listen(this.#socket, socketId, early)
+    this.#listen(this.#socket, socketId)
   }
 
-  #adoptEarlySocket(subprotocols: string[]): EarlySocket | undefined {
-    const earlyJoin = this.#unusedEarlyJoin
-    this.#unusedEarlyJoin = undefined
-
-    // If we cannot take over the early socket, its request may still reach the room and displace
-    // our new socket. We tell the machine to expect that.
-    const early = earlyJoin?.adopt(this.edge, subprotocols)
-    if (earlyJoin !== undefined && early === undefined) {
-      this.#options.dispatch({ kind: 'socketAbandoned' })
-    }
-
-    return early
-  }
-
-  /** Reports the socket's events to the machine, starting with those that `early` has buffered. */
-  #listen(socket: WebSocket | TunnelSocket, socketId: number, early?: EarlySocket): void {
+  /** Reports the socket's events to the machine. */
+  #listen(socket: WebSocket | TunnelSocket, socketId: number): void {
     const { dispatch } = this.#options
 
-    const onMessage = ({ data, receivedAtMs }: SocketMessage) => {
+    const onMessage = ({ data }: { readonly data: string | ArrayBuffer }) => {
       this.#phase = 'answered'
 
       if (typeof data !== 'string') {
         const bytes = new Uint8Array(data)
-        return dispatch({ kind: 'socketMessage', socket: socketId, bytes, receivedAtMs })
+        return dispatch({ kind: 'socketMessage', socket: socketId, bytes })
       }
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
@@ -248,11 +217,6 @@ export class EdgeSocket {
     socket.binaryType = 'arraybuffer'
     socket.onmessage = onMessage
     socket.onclose = (event: CloseEvent) => this.#onClosed(socketId, event)
-
-    early?.messages.forEach(onMessage)
-    if (early?.closeEvent !== undefined) {
-      this.#onClosed(socketId, early.closeEvent)
-    }
   }
 
   #onClosed(socketId: number, { code, reason }: { code: number; reason: string }): void {
@@ -344,7 +308,6 @@ export class EdgeSocket {
   stop(reason?: string): void {
     this.#markDisconnected()
     this.#credentialsRequest?.abort()
-    this.#options.earlyJoin?.abandon()
 
     const { edges } = this.#options
 

@@ -75,19 +75,12 @@ export class Edges {
   #awaitsReconnection = false
   readonly #closing = new AbortController()
 
-  /**
-   * If `connect()` has begun to join a room while the client was loading, it has created the edge
-   * of the first URL already, and passes it as `earlyEdge`.
-   */
-  constructor(urls: readonly URL[], client: EdgeClient, earlyEdge?: Edge) {
+  constructor(urls: readonly URL[], client: EdgeClient) {
     this.client = { ...client, closed: this.#closing.signal }
 
     const [firstUrl, ...otherUrls] = urls
-    this.current = earlyEdge ?? new Edge(firstUrl as URL, this.client)
+    this.current = new Edge(firstUrl as URL, this.client)
     this.configured = [this.current, ...otherUrls.map((url) => new Edge(url, this.client))]
-
-    // An early edge was created before `closed` existed, and its requests must end with the client.
-    this.current.client = this.client
   }
 
   /** Undefined while the client knows only one edge. */

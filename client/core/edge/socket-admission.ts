@@ -1,9 +1,6 @@
-// Gets the credentials with which a socket asks the edge to admit it: the edge's *pass* for this
-// client, and the application's *token* for the user. `EdgeSocket` needs them for each attempt.
+// Says what a socket asks the edge to admit it to, and how far a refusal reaches.
 
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import type { EarlyJoin } from './early-join.ts'
-import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import { isTemporaryError } from './socket-error.ts'
 
@@ -18,27 +15,9 @@ export interface AdmissionOptions {
    * saves a new client an HTTP request. For any other route, we must have a pass before we connect.
    */
   readonly room: string | undefined
-  /** The socket's first attempt, if the page began it while this code was still downloading. */
-  readonly earlyJoin?: EarlyJoin | undefined
 }
 
-export function getCredentials(
-  edge: Edge,
-  options: AdmissionOptions,
-  signal: AbortSignal,
-): Promise<string> {
-  const { scope, room, earlyJoin } = options
-  if (earlyJoin?.edge === edge && !earlyJoin.isOver) {
-    return earlyJoin.edgeCredentials
-  }
-
-  // The token's provider tells a retry from a first attempt by whether it has seen this object
-  // before. An early join has used itself as the key, so we keep that one.
-  const socketKey = earlyJoin ?? options
-  return edge.credentials({ room, signal }, scope, socketKey)
-}
-
-/** Returns true if another call of `getCredentials` would fail in the same way. */
+/** Returns true if another request for credentials would fail in the same way. */
 export function isPermanentFailure(error: unknown, { edges, scope }: AdmissionOptions): boolean {
   // An unreachable edge or an exhausted quota may recover. Any other error would recur at
   // the same edge.

@@ -146,6 +146,10 @@ class FeatureRegistry implements ClientFeatures {
     // An ephemeral identity has no storage until something needs one.
     parts.storage ??= memoryStorage()
 
+    // Most features encrypt or verify something, perhaps when the network has gone. If this
+    // download fails, the first use tries again.
+    parts.suite.preload?.().catch(parts.failures.reporter('loading cryptography'))
+
     return {
       waypost: client.api,
       self: toFeatureIdentity(parts, parts.identity, name),

@@ -75,32 +75,21 @@ function startJoining(
   presence: Fields,
   password: string | undefined,
 ): RoomView {
-  const { suite, identity, earlyJoins, failures } = client.parts
-
-  // `connect().join()` may have begun an *early join* while this code was loading. It never has a
-  // password, so we cannot continue it if we have one.
-  const earlyJoin = earlyJoins?.take(name)
-  if (password !== undefined) {
-    earlyJoin?.abandon()
-  }
+  const { suite, identity, failures } = client.parts
 
   // A feature may have joined this room for its own purposes, without a password or the means to
   // get the room's key. We leave that room, and join afresh.
   void client.rooms.byName.get(name)?.leave()
 
-  // The credentials are what we present to the other members to get the room's key. An early join
-  // that has not been abandoned has already sent its own, so we must keep those.
-  const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
-  const credentials = ongoingJoin?.keyCredentials ?? newCredentials(suite, identity.key.preimage)
-
-  // The room needs to know even of an abandoned early join, whose request may still reach the edge.
-  const activeRoom = client.makeRoom(name, { credentials, password, earlyJoin })
+  // The credentials are what we present to the other members to get the room's key.
+  const credentials = newCredentials(suite, identity.key.preimage)
+  const activeRoom = client.makeRoom(name, { credentials, password })
   const view = new RoomView(activeRoom, client, presence)
   client.rooms.views.set(name, view)
 
   // Our first handshake message can travel with the join, unless members must prove a password. If
   // creating it fails, we join without it, and each link sends its own later.
-  const hello = password === undefined ? (ongoingJoin?.hello ?? makeHello(suite)) : undefined
+  const hello = password === undefined ? makeHello(suite) : undefined
   activeRoom.start(view, hello?.catch(failures.reporter('starting a handshake')))
 
   return view

@@ -16,7 +16,6 @@ import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { type EarlyJoin, roomPath } from '../edge/early-join.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -41,8 +40,6 @@ export interface RoomConnectionOptions {
   readonly firstJoinWithinMs: number
   /** Treats a member that has lost its socket as gone, instead of waiting for it to return. */
   readonly dropsLostMembers?: boolean
-  /** A join that `connect()` began while this code was still loading. We take over its socket. */
-  readonly earlyJoin?: EarlyJoin | undefined
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void
 }
@@ -57,6 +54,8 @@ const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'append',
   'setMetadata',
 ])
+
+const roomPath = (room: string) => `v1/rooms/${encodeURIComponent(room)}`
 
 export class RoomConnection implements RoomRelay {
   readonly name: string
@@ -98,7 +97,6 @@ export class RoomConnection implements RoomRelay {
       path: roomPath(name),
       scope: name,
       room: name,
-      earlyJoin: options.earlyJoin,
       dispatch: (input) => this.dispatch(input),
     })
 

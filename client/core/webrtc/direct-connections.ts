@@ -20,7 +20,6 @@ import { Negotiation, type NegotiationLink } from './negotiation.ts'
 import { browserConnector } from './webrtc-path.ts'
 
 // `connect()` needs this if the application brings its own ICE servers.
-export { checkedIceServers } from './ice-servers.ts'
 
 export interface ConnectableLink extends NegotiationLink {
   /** True if a direct connection is open or is being opened. Either counts towards the limit. */

@@ -4,18 +4,82 @@
 //
 // An X-Wing public key or ciphertext is the ML-KEM part followed by the X25519 part.
 
+import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
+import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
 import { concat } from '../base/bytes.ts'
 import { fromBase64url, fromHex } from '../base/encoding.ts'
-import { combineKem, expandKemSeed, type MlKem } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { CryptoError, type Kem, SIZES, type Suite } from './suite.ts'
+import { CryptoError, checkSize, type Kem, SIZES, type Suite } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
 
 const ML_KEM_PUBLIC_KEY_BYTES = 1184
 const ML_KEM_CIPHERTEXT_BYTES = 1088
 const X25519_BYTES = 32
 
-const MLKEM = 'ML-KEM-768'
+export const MLKEM = 'ML-KEM-768'
+
+// The ASCII string \.//^\ from the X-Wing specification
+const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c)
+export const ML_KEM_SEED_BYTES = 64
+
+/** Derives the ML-KEM seed and the X25519 seed from an X-Wing seed. */
+function expandKemSeed(seed: Uint8Array): {
+  readonly mlKem: Uint8Array
+  readonly x25519: Uint8Array
+} {
+  checkSize(seed, SIZES.kemSeed)
+  const expanded = shake256(seed, { dkLen: ML_KEM_SEED_BYTES + X25519_BYTES })
+
+  return {
+    mlKem: expanded.slice(0, ML_KEM_SEED_BYTES),
+    x25519: expanded.slice(ML_KEM_SEED_BYTES),
+  }
+}
+
+/**
+ * Combines the ML-KEM secret and the X25519 secret as the X-Wing specification prescribes, and
+ * erases both.
+ */
+export function combineKem(
+  mlKemSecret: Uint8Array,
+  x25519Secret: Uint8Array,
+  x25519Ciphertext: Uint8Array,
+  x25519PublicKey: Uint8Array,
+): Uint8Array {
+  const input = concat([mlKemSecret, x25519Secret, x25519Ciphertext, x25519PublicKey, XWING_LABEL])
+  const sharedSecret = sha3_256(input)
+
+  for (const used of [mlKemSecret, x25519Secret, input]) {
+    used.fill(0)
+  }
+
+  return sharedSecret
+}
+
+/** ML-KEM-768, implemented by WebCrypto or noble. */
+export interface MlKem {
+  keyPair(
+    seed: Uint8Array,
+  ): Promise<{ publicKey: Uint8Array; decapsulate(ciphertext: Uint8Array): Promise<Uint8Array> }>
+  encapsulate(publicKey: Uint8Array): Promise<{ ciphertext: Uint8Array; secret: Uint8Array }>
+}
+
+/** Implements ML-KEM-768 in JavaScript, for platforms that provide X25519 but not ML-KEM. */
+export function pureMlKem(random: (length: number) => Uint8Array): MlKem {
+  return {
+    keyPair: async (seed) => {
+      const { publicKey, secretKey } = ml_kem768.keygen(seed)
+      return {
+        publicKey,
+        decapsulate: async (ciphertext) => ml_kem768.decapsulate(ciphertext, secretKey),
+      }
+    },
+    encapsulate: async (publicKey) => {
+      const { cipherText, sharedSecret } = ml_kem768.encapsulate(publicKey, random(32))
+      return { ciphertext: cipherText, secret: sharedSecret }
+    },
+  }
+}
 
 /** Returns the platform's ML-KEM-768. */
 export function nativeMlKem(subtle: Subtle): MlKem {
@@ -109,7 +173,7 @@ export function mixedKem(subtle: Subtle, mlKem: MlKem, random: Suite['random']):
 const PKCS8_PREFIX = '302e020100300506032b656e04220420'
 
 /** Imports an X25519 private key. Rejects if the platform lacks the algorithm. */
-export async function importX25519Key(
+async function importX25519Key(
   subtle: Subtle,
   secret: Uint8Array,
 ): Promise<{ key: object; publicKey: Uint8Array }> {

@@ -1,15 +1,20 @@
-// JavaScript implementations of SHA-256, and of X-Wing including its X25519 half. Only pages on
-// plain HTTP and browsers without X25519 need them, so they are separate from noble.ts, which most
-// phones download before their first message.
+// SHA-256, AES-GCM, Ed25519 and X-Wing, including its X25519 half, in JavaScript. Only pages on
+// plain HTTP, and browsers without Ed25519 or X25519, download this file.
 
+import { gcm } from '@noble/ciphers/aes.js'
 import { expand, extract } from '@noble/hashes/hkdf.js'
 import { hmac } from '@noble/hashes/hmac.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { ml_kem768_x25519 } from '@noble/post-quantum/hybrid.js'
 import { concat } from '../base/bytes.ts'
+import { toAead } from './pure-aead.ts'
 import { checkSize, type Encapsulated, type Hash, type Kem, SIZES } from './suite.ts'
 
+export { pureEd25519 } from './pure-ed25519.ts'
+
 const ENCAPSULATION_SEED_BYTES = 64
+
+export const pureGcm = toAead(gcm)
 
 export const pureHash: Hash = {
   sha256: async (...parts) => sha256(concat(parts)),

@@ -1,145 +1,115 @@
-// Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the
-// platform supports, and JavaScript for the rest. These backends are called *native* and *pure*.
-// Support is tested by trying the algorithm with `PROBE`, 32 fixed bytes that are a valid key.
+// Chooses an implementation for each algorithm: WebCrypto's (*native*) if the platform has it, and
+// otherwise one in JavaScript (*pure*). ML-KEM is the only pure algorithm that every page contains.
+// The others are in two downloads:
+//
+// - noble.ts has ChaCha20-Poly1305 and ML-DSA, and loads on first use.
+// - noble-classical.ts loads at once, but only in old browsers and on plain HTTP.
 
-import { type Ed25519, nativeEd25519 } from './ed25519.ts'
-import { importX25519Key, mixedKem, nativeMlKem } from './hybrid-kem.ts'
+import { lazy } from '../base/promises.ts'
+import { nativeEd25519 } from './ed25519.ts'
+import { ML_KEM_SEED_BYTES, MLKEM, mixedKem, nativeMlKem, pureMlKem } from './hybrid-kem.ts'
 import { identitySignatures } from './identity-keys.ts'
-import { pureAead, pureMlDsa, pureMlKem } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { type Backend, type Hash, type Kem, type MlDsa, PROBE, type Suite } from './suite.ts'
-import { nativeAead, nativeHash, nativeKem, nativeMlDsa } from './webcrypto.ts'
+import { type Aead, type Backend, type MlDsa, PROBE, type Suite } from './suite.ts'
+import { CHACHA, GCM, MLDSA, nativeAead, nativeHash, nativeKem, nativeMlDsa, XWING } from './webcrypto.ts'
 
 export interface SuiteOptions {
   readonly subtle: Subtle | undefined
-  readonly random: (length: number) => Uint8Array
+  readonly random: Suite['random']
+  /** `SubtleCrypto.supports`, which only recent platforms have. */
+  readonly supports?: ((operation: string, algorithm: string | object) => boolean) | undefined
+  /** Runs each download. A client passes a function that retries, and explains a failure. */
+  readonly load?: <Code>(download: () => Promise<Code>) => Promise<Code>
 }
 
-interface Choice<Implementation> {
-  readonly implementation: Implementation
-  readonly backend: Backend
-}
+export async function chooseSuite(options: SuiteOptions): Promise<Suite> {
+  const { subtle, random, load = (download) => download() } = options
+  const loadClassical = () => load(() => import('./noble-classical.ts'))
+  const loadNoble = lazy(() => load(() => import('./noble.ts')))
 
-export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
-  // Probe all algorithms in parallel, because the platform runs them on several threads.
-  const [hash, aead, mlDsa, ed25519, kem] = await Promise.all([
-    chooseHash(subtle),
-    chooseNativeOrPure(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
-    chooseNativeOrPure(subtle, nativeMlDsa, signProbe, pureMlDsa(random)),
-    chooseEd25519(subtle),
-    chooseKem(subtle, random),
-  ])
+  const pureAead: Aead = {
+    async key(bytes) {
+      // The caller may erase its bytes during the download.
+      const copy = bytes.slice()
+      const noble = await loadNoble()
+      return noble.pureAead.key(copy).finally(() => copy.fill(0))
+    },
+  }
+  const pureMlDsa: MlDsa = {
+    signingKey: async (seed) => (await loadNoble()).pureMlDsa(random).signingKey(seed),
+    verify: async (...signed) => (await loadNoble()).pureMlDsa(random).verify(...signed),
+  }
+
+  const native = subtle && (await findNativeAlgorithms(subtle, options))
+  const hash = native?.hash ?? (await loadClassical()).pureHash
+  const gcm = native?.gcm ?? (await loadClassical()).pureGcm
+  const ed25519 = native?.ed25519 ?? (await loadClassical()).pureEd25519
+  const kem = native?.xWing ?? native?.mixedXWing ?? (await loadClassical()).pureKem(random)
 
   return {
-    hash: hash.implementation,
-    aead: aead.implementation,
-    kem: kem.implementation,
-    signatures: identitySignatures(hash.implementation, mlDsa.implementation, ed25519),
+    hash,
+    gcm,
+    kem,
     ed25519,
     random,
+    aead: native?.aead ?? pureAead,
+    signatures: identitySignatures(hash, native?.mlDsa ?? pureMlDsa, ed25519),
+    preload: native?.aead && native.mlDsa ? undefined : loadNoble,
     status: {
-      hash: hash.backend,
-      aead: aead.backend,
-      kem: kem.backend,
-      signature: mlDsa.backend,
+      hash: backendOf(native),
+      aead: backendOf(native?.aead),
+      kem: kem === native?.mixedXWing ? 'mixed' : backendOf(native?.xWing),
+      signature: backendOf(native?.mlDsa),
     },
   }
 }
 
-/** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
-async function signProbe(mlDsa: MlDsa): Promise<Uint8Array> {
-  const key = await mlDsa.signingKey(PROBE)
-  return key.sign(PROBE, PROBE)
-}
-
-async function chooseHash(subtle: Subtle | undefined): Promise<Choice<Hash>> {
-  if (subtle !== undefined) {
-    return { implementation: nativeHash(subtle), backend: 'native' }
-  }
-
-  const { pureHash } = await import('./noble-classical.ts')
-  return { implementation: pureHash, backend: 'pure' }
-}
-
-async function chooseEd25519(subtle: Subtle | undefined): Promise<Ed25519> {
-  const native = await tryPlatform(subtle, nativeEd25519, (ed25519) => ed25519.signingKey(PROBE))
-  if (native !== undefined) {
-    return native
-  }
-
-  const { pureEd25519 } = await import('./pure-ed25519.ts')
-  return pureEd25519
-}
-
-/** Chooses the implementation that `create` returns if it passes `probe`, and otherwise `pure`. */
-async function chooseNativeOrPure<Implementation>(
-  subtle: Subtle | undefined,
-  create: (subtle: Subtle) => Implementation,
-  probe: (implementation: Implementation) => Promise<unknown>,
-  pure: Implementation,
-): Promise<Choice<Implementation>> {
-  const native = await tryPlatform(subtle, create, probe)
-  if (native !== undefined) {
-    return { implementation: native, backend: 'native' }
-  }
-
-  return { implementation: pure, backend: 'pure' }
+function backendOf(native: object | undefined): Backend {
+  return native === undefined ? 'pure' : 'native'
 }
 
 /**
- * Creates an implementation on top of WebCrypto, and tries it out with `probe`. Resolves to the
- * implementation if that works, and to undefined if the platform lacks the algorithm.
+ * Asks the platform what it supports, or tries each algorithm if it cannot say. The trials do not
+ * delay a browser: one without `supports` refuses the new algorithms at once, and importing a public
+ * key computes nothing.
  */
-async function tryPlatform<Implementation>(
-  subtle: Subtle | undefined,
-  create: (subtle: Subtle) => Implementation,
-  probe: (implementation: Implementation) => Promise<unknown>,
-): Promise<Implementation | undefined> {
-  if (subtle === undefined) {
-    return undefined
+async function findNativeAlgorithms(subtle: Subtle, { supports, random }: SuiteOptions) {
+  async function has(algorithm: string | object, trial: () => unknown, operation = 'importKey') {
+    try {
+      return supports?.(operation, algorithm) ?? Boolean(await trial())
+    } catch {
+      // Platforms report a missing algorithm with many different errors.
+      return false
+    }
   }
 
-  try {
-    const implementation = create(subtle)
-    await probe(implementation)
-    return implementation
-  } catch {
-    // Platforms report a missing algorithm with many different errors.
-    return undefined
+  const hasCurve = (name: string) =>
+    has(name, () => subtle.importKey('raw', PROBE, name, true, name === 'X25519' ? [] : ['verify']))
+
+  const aead = nativeAead(subtle, CHACHA)
+  const xWing = nativeKem(subtle)
+  const mlDsa = nativeMlDsa(subtle)
+
+  // Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context.
+  const trySigning = async () => (await mlDsa.signingKey(PROBE)).sign(PROBE, PROBE)
+
+  const [hasEd25519, hasX25519, hasXWing, hasMlKem, hasAead, hasMlDsa] = await Promise.all([
+    hasCurve('Ed25519'),
+    hasCurve('X25519'),
+    has(XWING, () => xWing.keyPair(PROBE)),
+    has(MLKEM, () => nativeMlKem(subtle).keyPair(new Uint8Array(ML_KEM_SEED_BYTES))),
+    has(CHACHA, () => aead.key(PROBE)),
+    has({ name: MLDSA, context: PROBE }, trySigning, 'sign'),
+  ])
+  const mlKem = hasMlKem ? nativeMlKem(subtle) : pureMlKem(random)
+
+  return {
+    hash: nativeHash(subtle),
+    gcm: nativeAead(subtle, GCM),
+    ed25519: hasEd25519 ? nativeEd25519(subtle) : undefined,
+    xWing: hasXWing ? xWing : undefined,
+    mixedXWing: hasX25519 ? mixedKem(subtle, mlKem, random) : undefined,
+    aead: hasAead ? aead : undefined,
+    mlDsa: hasMlDsa ? mlDsa : undefined,
   }
-}
-
-/**
- * Chooses the implementation of X-Wing, a key encapsulation that combines ML-KEM and X25519. Many
- * platforms have only a part of it, so we take the first of these that works:
- *
- * 1. native: WebCrypto's own X-Wing
- * 2. mixed: WebCrypto's ML-KEM and X25519, which we combine ourselves
- * 3. mixed: ML-KEM in JavaScript, with WebCrypto's X25519
- * 4. pure: everything in JavaScript
- */
-async function chooseKem(
-  subtle: Subtle | undefined,
-  random: SuiteOptions['random'],
-): Promise<Choice<Kem>> {
-  const makeKeyPair = (kem: Kem) => kem.keyPair(PROBE)
-  const native = await tryPlatform(subtle, nativeKem, makeKeyPair)
-  if (native !== undefined) {
-    return { implementation: native, backend: 'native' }
-  }
-
-  const withNativeMlKem = (subtle: Subtle) => mixedKem(subtle, nativeMlKem(subtle), random)
-  let mixed = await tryPlatform(subtle, withNativeMlKem, makeKeyPair)
-
-  // Here we test only X25519. ML-KEM in JavaScript always works, and creating a key with it would
-  // delay the first message on a slow phone.
-  const withPureMlKem = (subtle: Subtle) => mixedKem(subtle, pureMlKem(random), random)
-  mixed ??= await tryPlatform(subtle, withPureMlKem, () => importX25519Key(subtle as Subtle, PROBE))
-
-  if (mixed !== undefined) {
-    return { implementation: mixed, backend: 'mixed' }
-  }
-
-  const { pureKem } = await import('./noble-classical.ts')
-  return { implementation: pureKem(random), backend: 'pure' }
 }

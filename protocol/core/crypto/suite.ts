@@ -1,5 +1,5 @@
-// The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts
-// implement them.
+// The interfaces of all cryptographic primitives that the protocol uses. suite-selector.ts
+// chooses their implementations.
 
 import type { Ed25519 } from './ed25519.ts'
 
@@ -35,8 +35,8 @@ export const SIZES = {
 } as const
 
 /**
- * A valid key for each algorithm, with which we test whether the platform supports it. WebKitGTK
- * would refuse zeros as an Ed25519 seed.
+ * A valid seed for each algorithm, and a valid public key for Ed25519 and X25519. We use it to test
+ * whether the platform supports an algorithm.
  */
 export const PROBE = /* @__PURE__ */ new Uint8Array(32).fill(1)
 
@@ -49,7 +49,7 @@ export interface Hash {
   expand(key: Uint8Array, info: Uint8Array, length: number): Promise<Uint8Array>
 }
 
-/** ChaCha20-Poly1305 with one key. */
+/** ChaCha20-Poly1305 or AES-256-GCM, with one key. */
 export interface AeadKey {
   /** Returns the ciphertext followed by the tag. */
   seal(nonce: Uint8Array, aad: Uint8Array, plaintext: Uint8Array): Promise<Uint8Array>
@@ -84,9 +84,7 @@ export interface Encapsulated {
 
 export interface SigningKey {
   readonly publicKey: Uint8Array
-  /**
-   * Signatures are randomized. A signature is valid only for the context with which it was created.
-   */
+  /** A signature may be randomized. It is valid only for the context with which it was created. */
   sign(context: Uint8Array, message: Uint8Array): Promise<Uint8Array>
 }
 
@@ -112,8 +110,9 @@ export interface IdentityKey extends SigningKey {
 }
 
 /**
- * Signs and verifies for identities, whose public key holds both an Ed25519 and an ML-DSA key. A
- * signature is valid only for that pair, so nobody can combine it with a key of their own.
+ * Signs and verifies for identities: with ML-DSA for a persistent one, and with Ed25519 for an
+ * ephemeral one. A signature is valid only for the whole public key, so nobody can combine it with
+ * a key of their own. If ML-DSA cannot be downloaded, `verify` rejects instead of returning false.
  */
 export interface Signatures extends MlDsa {
   /** The default kind is `persistent`. */
@@ -122,12 +121,20 @@ export interface Signatures extends MlDsa {
 
 export interface Suite {
   readonly hash: Hash
+  /** AES-256-GCM, for messages between peers. */
+  readonly gcm: Aead
+  /** ChaCha20-Poly1305, for features and backups. `key` rejects if its download fails. */
   readonly aead: Aead
   readonly kem: Kem
   readonly signatures: Signatures
   readonly ed25519: Ed25519
   readonly random: (length: number) => Uint8Array
   readonly status: Readonly<Record<Algorithm, Backend>>
+  /**
+   * Downloads ChaCha20-Poly1305 and ML-DSA ahead of their first use. It is undefined if the
+   * platform has both.
+   */
+  readonly preload?: (() => Promise<unknown>) | undefined
 }
 
 /** Thrown if the platform lacks an algorithm or a key is invalid. */

@@ -1,7 +1,5 @@
 // Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and
 // suite-selector.ts falls back to JavaScript.
-//
-// To use WebCrypto for everything, call `mayBeNative` as a quick check, and then `nativeSuite`.
 
 import { BoundedMap } from '../base/bounded-map.ts'
 import { concat } from '../base/bytes.ts'
@@ -15,57 +13,15 @@ import {
   type Hash,
   type Kem,
   type MlDsa,
-  PROBE,
   SIZES,
   type Signatures,
-  type Suite,
 } from './suite.ts'
 
-const CHACHA = 'ChaCha20-Poly1305'
+export const CHACHA = 'ChaCha20-Poly1305'
+export const GCM = 'AES-GCM'
 /** WebCrypto's name for X-Wing, the key encapsulation that combines ML-KEM and X25519. */
-const XWING = 'MLKEM768-X25519'
-const MLDSA = 'ML-DSA-65'
-
-/** The type of `SubtleCrypto.supports`, which only recent platforms have. */
-export type Supports = (operation: string, algorithm: string | object) => boolean
-
-/** Returns false if we can tell without a trial that the platform lacks an algorithm. */
-export function mayBeNative(subtle: Subtle | undefined, supports?: Supports): subtle is Subtle {
-  // `getPublicKey` belongs to the same extension of WebCrypto as the post-quantum algorithms.
-  const hasModernApi = subtle?.getPublicKey !== undefined
-  return hasModernApi && (supports === undefined || supportsSuite(supports))
-}
-
-/**
- * Builds a suite entirely from WebCrypto, on a platform that has passed `mayBeNative`. Rejects if
- * an algorithm turns out to be missing.
- */
-export async function nativeSuite(
-  subtle: Subtle,
-  random: Suite['random'],
-  supports?: Supports,
-): Promise<Suite> {
-  const hash = nativeHash(subtle)
-  const aead = nativeAead(subtle)
-  const kem = nativeKem(subtle)
-  const mlDsa = nativeMlDsa(subtle)
-  const ed25519 = nativeEd25519(subtle)
-
-  // This platform cannot tell us what it supports, so we try the algorithms with a dummy key.
-  if (supports === undefined) {
-    const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
-    await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
-  }
-
-  const signatures = identitySignatures(hash, mlDsa, ed25519)
-  const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
-  return { hash, aead, kem, signatures, ed25519, random, status }
-}
-
-function supportsSuite(supports: Supports): boolean {
-  const hasKeys = [CHACHA, XWING, 'Ed25519'].every((name) => supports('importKey', name))
-  return hasKeys && supports('sign', { name: MLDSA, context: PROBE })
-}
+export const XWING = 'MLKEM768-X25519'
+export const MLDSA = 'ML-DSA-65'
 
 // ---- hashes -------------------------------------------------------------------------------------
 
@@ -149,17 +105,21 @@ function joinParts(parts: readonly Uint8Array[]): Uint8Array {
 
 // ---- encryption ---------------------------------------------------------------------------------
 
-export function nativeAead(subtle: Subtle): Aead {
+export function nativeAead(subtle: Subtle, name: typeof CHACHA | typeof GCM): Aead {
+  // The newer algorithms have their own name for a raw key.
+  const format = name === GCM ? 'raw' : 'raw-secret'
+
+  const algorithm = (iv: Uint8Array, additionalData: Uint8Array) => ({
+    name,
+    iv,
+    additionalData,
+    tagLength: 8 * SIZES.tag,
+  })
+
   return {
     key: async (bytes) => {
       checkSize(bytes, SIZES.aeadKey)
-      const key = await subtle.importKey('raw-secret', bytes, CHACHA, false, ['encrypt', 'decrypt'])
-      const algorithm = (iv: Uint8Array, additionalData: Uint8Array) => ({
-        name: CHACHA,
-        iv,
-        additionalData,
-        tagLength: 128,
-      })
+      const key = await subtle.importKey(format, bytes, name, false, ['encrypt', 'decrypt'])
 
       return {
         seal: async (nonce, aad, plaintext) =>

@@ -10,7 +10,7 @@ import {
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { concat } from '../../../protocol/core/base/bytes.ts'
-import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
+import { CONTEXTS, ED25519_SEED_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { random } from '../crypto/suites.ts'
 import {
@@ -31,9 +31,10 @@ const issuer = await createIssuer(keys)
 const audience = await hashAudience(hash, ORIGIN, NETWORK)
 const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
 
-// These two have the same keys, and differ only in their kind.
+// These two have the same Ed25519 key.
+const ed25519Seed = await hash.expand(counting(32), ED25519_SEED_LABEL, 32)
 const persistent = await identityFromSeed(suite, counting(32), 'persistent')
-const ephemeral = await identityFromSeed(suite, counting(32), 'ephemeral')
+const ephemeral = await identityFromSeed(suite, ed25519Seed, 'ephemeral')
 
 async function compactRequest(
   preimage: Uint8Array,
@@ -66,7 +67,7 @@ it('an unknown kind does not count as ephemeral', async () => {
 })
 
 it('calling a persistent identity ephemeral yields a pass for another id', async () => {
-  const request = await compactRequest(persistent.key.preimage.with(0, 0))
+  const request = await compactRequest(persistent.key.preimage.with(0, 0).fill(0, 33))
 
   expect(await decide(issuer, request)).toMatchObject({ subject: ephemeral.id })
   expect(ephemeral.id).not.toEqual(persistent.id)
@@ -75,11 +76,11 @@ it('calling a persistent identity ephemeral yields a pass for another id', async
 it('a compact signature is valid only for its preimage and its context', async () => {
   const { preimage } = ephemeral.key
   const stranger = await identityFromSeed(suite, counting(32, 1), 'ephemeral')
-  const otherMlDsaKey = concat([preimage.subarray(0, 33), stranger.key.preimage.subarray(33)])
+  const otherPadding = preimage.with(-1, 1)
 
   const requests = [
     await compactRequest(preimage, stranger.key),
-    await compactRequest(otherMlDsaKey),
+    await compactRequest(otherPadding),
     await compactRequest(preimage, ephemeral.key, CONTEXTS.roomFrame),
   ]
 

@@ -139,8 +139,8 @@ it('the pass request of an ephemeral identity has its preimage and a compact sig
   const proofOfWork = counting(64)
   const request = await encodePassRequest(readChallenge(bytes)!, audience, proofOfWork, ephemeral)
 
-  const ed25519Key = Buffer.from(key.publicKey.subarray(1, 33))
-  const preimage = Buffer.concat([Uint8Array.of(0), ed25519Key, sha256(key.publicKey.subarray(33))])
+  const ed25519Key = Buffer.from(ephemeral.publicKey.subarray(1, 33))
+  const preimage = Buffer.concat([Uint8Array.of(0), ed25519Key, Buffer.alloc(32)])
   expect(request.length).toBe(225)
   expect(hex(request.subarray(0, -64))).toBe(hex(Buffer.concat([bytes, proofOfWork, preimage])))
 
@@ -148,6 +148,23 @@ it('the pass request of an ephemeral identity has its preimage and a compact sig
   const signed = Buffer.concat([Buffer.from('\x0ewaypost/1 pass'), preimage, bytes, audience])
   const publicKey = createPublicKey({ key: jwk, format: 'jwk' })
   expect(verify(null, signed, publicKey, request.subarray(-64))).toBe(true)
+})
+
+it('the key and the signature of an ephemeral identity match their documented layout', async () => {
+  // The first test vector of RFC 8032.
+  const seed = Buffer.from('9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60', 'hex')
+  const ed25519Key = Buffer.from('d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a', 'hex')
+
+  const ephemeral = await signatures.signingKey(new Uint8Array(seed), 'ephemeral')
+  const header = Buffer.concat([Uint8Array.of(0), ed25519Key])
+  expect(hex(ephemeral.publicKey)).toBe(hex(Buffer.concat([header], 1_985)))
+
+  const signature = await ephemeral.sign(CONTEXTS.pass, audience)
+  const signed = Buffer.concat([Buffer.from('\x0ewaypost/1 pass\xff', 'latin1'), header, audience])
+  const jwk = { kty: 'OKP', crv: 'Ed25519', x: ed25519Key.toString('base64url') }
+  const publicKey = createPublicKey({ key: jwk, format: 'jwk' })
+  expect(verify(null, signed, publicKey, signature.subarray(0, 64))).toBe(true)
+  expect(hex(signature.subarray(64))).toBe('00'.repeat(3_245))
 })
 
 it('a pass matches its documented layout', async () => {

@@ -34,12 +34,17 @@ async function compareHashes(one: Suite, other: Suite, findings: Findings): Prom
 }
 
 async function compareAead(one: Suite, other: Suite, findings: Findings): Promise<void> {
+  await compareCipher('aead', one, other, findings)
+  await compareCipher('gcm', one, other, findings)
+}
+
+async function compareCipher(cipher: 'aead' | 'gcm', one: Suite, other: Suite, findings: Findings): Promise<void> {
   const [bytes, nonce, aad] = [one.random(32), one.random(12), one.random(20)]
-  const key = await other.aead.key(bytes)
+  const key = await other[cipher].key(bytes)
 
   for (const length of [0, 100, 32 * 1024]) {
     const text = one.random(length)
-    const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, text)
+    const sealed = await (await one[cipher].key(bytes)).seal(nonce, aad, text)
     findings.same(
       `${length} bytes encrypt to the same ciphertext`,
       sealed,
@@ -53,8 +58,8 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
     )
   }
 
-  const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, one.random(100))
-  const wrong = await other.aead.key(flipped(bytes, 255))
+  const sealed = await (await one[cipher].key(bytes)).seal(nonce, aad, one.random(100))
+  const wrong = await other[cipher].key(flipped(bytes, 255))
   const refused = {
     'an altered text': key.open(nonce, aad, flipped(sealed, 3)),
     'an altered tag': key.open(nonce, aad, flipped(sealed, sealed.length * 8 - 1)),
@@ -69,7 +74,7 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
     findings.holds(`decryption fails with ${what}`, (await opened) === undefined)
   }
 
-  await findings.refuses('a key of 31 bytes is refused', other.aead.key(new Uint8Array(31)))
+  await findings.refuses('a key of 31 bytes is refused', other[cipher].key(new Uint8Array(31)))
 }
 
 async function compareKem(one: Suite, other: Suite, findings: Findings): Promise<void> {

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { open, seal } from '../../../protocol/core/crypto/hpke.ts'
-import { combineKem } from '../../../protocol/core/crypto/noble.ts'
+import { combineKem } from '../../../protocol/core/crypto/hybrid-kem.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'

@@ -25,6 +25,7 @@ export function watchSecrets(base: Suite) {
       },
       expand: async (...args) => note('expanded', await base.hash.expand(...args)),
     },
+    gcm: { key: (bytes) => base.gcm.key(note('cipherKey', bytes)) },
     aead: { key: (bytes) => base.aead.key(note('cipherKey', bytes)) },
     kem: {
       keyPair: async (seed) => {

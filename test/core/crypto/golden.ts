@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto'
 import { identitySignatures } from '../../../protocol/core/crypto/identity-keys.ts'
 import { pureAead, pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
-import { pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
+import { pureGcm, pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
 import { pureEd25519 } from '../../../protocol/core/crypto/pure-ed25519.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
@@ -26,6 +26,7 @@ export function fixedSuite(name: string): Suite {
   const random = fixedRandom(name)
   return {
     hash: pureHash,
+    gcm: pureGcm,
     aead: pureAead,
     kem: pureKem(random),
     signatures: identitySignatures(pureHash, pureMlDsa(random), pureEd25519),

@@ -6,7 +6,6 @@ import { mixedKem, nativeMlKem } from '../../../protocol/core/crypto/hybrid-kem.
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
-import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
 import { platformWith, random } from './suites.ts'
 
 const platform = platformWith({})
@@ -18,7 +17,6 @@ it('signs in JavaScript if the native ML-DSA takes no context, as in Deno 2.9', 
       ? Promise.reject(refusal)
       : platform.sign(how, ...rest)
   const subtle = platformWith({ sign })
-  await expect(nativeSuite(subtle, random)).rejects.toThrow()
   expect((await chooseSuite({ subtle, random })).status).toMatchObject({
     hash: 'native',
     signature: 'pure',

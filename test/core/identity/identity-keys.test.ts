@@ -65,6 +65,44 @@ describe.each(Object.entries(SUITES))('in the %s suite', async (_, suite) => {
   })
 })
 
+describe.each(Object.entries(SUITES))('an ephemeral identity in the %s suite', async (_, suite) => {
+  const { id, key } = await identityFromSeed(suite, seed(1), 'ephemeral')
+  const signature = await key.sign(CONTEXT, MESSAGE)
+  const verify = (publicKey: Uint8Array, candidate: Uint8Array, context = CONTEXT) =>
+    suite.signatures.verify(publicKey, context, MESSAGE, candidate)
+
+  it('has a key and signatures of the usual sizes, which are valid in their own context', async () => {
+    expect(signature).toHaveLength(SIZES.signature)
+    expect(await isKeyOf(suite.hash, id, key.publicKey)).toBe(true)
+    expect(await verify(key.publicKey, signature)).toBe(true)
+    expect(await verify(key.publicKey, signature, utf8('waypost/1 other'))).toBe(false)
+  })
+
+  it('accepts only zeros as padding', async () => {
+    const otherPadding = key.publicKey.with(-1, 1)
+
+    expect(await isKeyOf(suite.hash, id, otherPadding)).toBe(false)
+    expect(await verify(otherPadding, signature)).toBe(false)
+    expect(await verify(key.publicKey.subarray(0, -1), signature)).toBe(false)
+    expect(await verify(key.publicKey, signature.with(-1, 1))).toBe(false)
+    expect(await verify(key.publicKey, signature.subarray(0, -1))).toBe(false)
+  })
+
+  it('cannot use one kind of signature as the other', async () => {
+    const padded = new Uint8Array(SIZES.signature)
+    padded.set(await key.signCompact(CONTEXT, MESSAGE))
+    expect(await verify(key.publicKey, padded)).toBe(false)
+
+    const verifier = await compactVerifier(suite, id, key.preimage)
+    const unpadded = signature.subarray(0, SIZES.compactSignature)
+    expect(await verifier?.verify(CONTEXT, MESSAGE, unpadded)).toBe(false)
+  })
+
+  it('cannot sign for a persistent identity with the same Ed25519 key', async () => {
+    expect(await verify(key.publicKey.with(0, 1), signature)).toBe(false)
+  })
+})
+
 it('a seed gives the same id on a platform without Ed25519', async () => {
   const importKey = (...args: Parameters<typeof crypto.subtle.importKey>) =>
     args[2] === 'Ed25519'

@@ -107,6 +107,7 @@ describe('the dependencies', () => {
       new Set([
         'client/dht/unixfs.ts',
         'protocol/dht/crypto/blake3.ts',
+        'protocol/core/crypto/hybrid-kem.ts',
         'protocol/core/crypto/noble.ts',
         'protocol/core/crypto/noble-classical.ts',
         'protocol/core/crypto/pure-ed25519.ts',

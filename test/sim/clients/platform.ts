@@ -38,6 +38,16 @@ function expand(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
 export function toyCrypto(sizes = KEY_SIZES): Suite {
   const suite = cheapSuite((length) => realm().random.bytes(length), sizes)
   const { hash, aead, kem, signatures, ed25519 } = suite
+  const delayedAead: Suite['aead'] = {
+    async key(bytes) {
+      const key = await aead.key(bytes.slice())
+      return {
+        seal: (nonce, aad, plaintext) => delayed(key.seal(nonce, aad, plaintext)),
+        open: (nonce, aad, sealed) => delayed(key.open(nonce, aad, sealed)),
+      }
+    },
+  }
+
   return {
     ...suite,
     hash: {
@@ -52,15 +62,8 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
         return delayed(kem.encapsulate(...what))
       },
     },
-    aead: {
-      async key(bytes) {
-        const key = await aead.key(bytes.slice())
-        return {
-          seal: (nonce, aad, plaintext) => delayed(key.seal(nonce, aad, plaintext)),
-          open: (nonce, aad, sealed) => delayed(key.open(nonce, aad, sealed)),
-        }
-      },
-    },
+    gcm: delayedAead,
+    aead: delayedAead,
     signatures: {
       async signingKey(seed, kind) {
         const key = await signatures.signingKey(seed, kind)
