@@ -14,6 +14,25 @@ import { root } from './paths.ts'
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
+ * The modules of protocol/core that both the client and `waypost/server` use. A server must not load
+ * the client for them, and test/project/package/imports.build.test.ts fails if one is missing.
+ */
+const SHARED_WITH_SERVER = [
+  'access/server-user.ts',
+  'base/basic-codecs.ts',
+  'base/cbor.ts',
+  'base/encoding.ts',
+  'base/errors.ts',
+  'base/names.ts',
+  'base/promises.ts',
+  'base/read-stream.ts',
+  'base/token-bucket.ts',
+  'base/version.ts',
+  'edge/error-response.ts',
+  'edge/refusal-error.ts',
+]
+
+/**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
  * inline them. So the package does that itself. Each pass resolves one more level of constants that
  * are derived from others.
@@ -75,8 +94,23 @@ const pageEntry: Plugin = {
 /** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
 export const isPackageImport = (id: string): boolean => /^[\w@]/.test(id) && !win32.isAbsolute(id)
 
-/** Everything that a page imports statically goes into its first file, which saves round trips. */
-const PAGE_CHUNK = { name: 'waypost', test: (id: string) => id === PAGE_ENTRY, includeDependenciesRecursively: true }
+/** Each chunk has its modules, and whatever those import statically and no earlier chunk has. */
+function groupOf(name: string, ids: readonly string[]) {
+  return { name, test: (id: string) => ids.includes(id), includeDependenciesRecursively: true }
+}
+
+/**
+ * Bundlers would split the client into dozens of small files, one for each set of lazily loaded
+ * features that shares some code. So we make it one chunk.
+ */
+function groupsFor(use: ClientBundleOptions['use']) {
+  if (use === 'page') {
+    return [groupOf('waypost', [PAGE_ENTRY])]
+  }
+
+  const shared = SHARED_WITH_SERVER.map((path) => join(root, 'protocol/core', path))
+  return [groupOf('base', shared), groupOf('core', [join(root, 'client/connect.ts')])]
+}
 
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
@@ -119,7 +153,7 @@ export async function bundleClient({
     minify: isPage ? true : FOLD_CONSTANTS,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
-    ...(isPage && { codeSplitting: { groups: [PAGE_CHUNK] } }),
+    codeSplitting: { groups: groupsFor(use) },
   })
 
   return output.filter((file) => file.type === 'chunk')

@@ -101,7 +101,7 @@ const INTEGRATION = [
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
   'project/cli/serve-bodies.build',
-  'server/{backend-rooms,early-join,hostile-callers,login,login-*,secrets}.client',
+  'server/{backend-rooms,hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
   'server/erase-user.client',
   'project/docs/example-logins.client',

@@ -1,4 +1,4 @@
-// Checks the platform and the arguments of `connect()`. This is part of a page's first script.
+// Checks the platform and the arguments of `connect()`.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'

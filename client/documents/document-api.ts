@@ -4,9 +4,6 @@
 // the Y.Doc (`doc`) at once, but calls that need the network wait for the *engine*. That consists
 // of `document`, which keeps the Y.Doc in sync, and `registry`, which tracks all open documents.
 // The object's *lifetime* holds its listeners, and has the signal that aborts when it closes.
-//
-// This file runs before the core has loaded, so it may use only those helpers from core/index.ts
-// that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'

@@ -1,8 +1,7 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 //
-// A page should show its stored documents before the client's core has been downloaded. This file's
-// static imports are enough for that. ARCHITECTURE.md says under "How a page starts" what they may
-// take from core/.
+// A page should show its stored documents before the client has started. This file's
+// static imports are enough for that.
 //
 // Each call therefore loads its code (calls.ts) on demand. `waitWithin` counts that against the
 // call's timeout, and returns the options with the time that is left.

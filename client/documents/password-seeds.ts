@@ -5,9 +5,6 @@
 // storage also keeps seeds across page loads, under a fast hash of the password. Whoever reads the
 // storage could test guesses against that hash, so we store a seed only if its password cannot be
 // guessed.
-//
-// This file runs before the core has loaded, so it may use only those helpers from core/ that are
-// bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'

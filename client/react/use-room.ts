@@ -10,8 +10,8 @@ import { useHandle } from './use-handle.ts'
 type Joiner = Pick<Waypost, 'join'>
 
 /**
- * The promise that `connect()` returns has a `join` method of its own, which works while most of
- * the client is still downloading.
+ * The promise that `connect()` returns has a `join` method of its own, whose timeout
+ * includes the wait for the client.
  */
 function canJoinEarly(promise: Promise<Joiner>): promise is Promise<Joiner> & Joiner {
   return 'join' in promise

@@ -81,24 +81,8 @@ async function until(
   }
 }
 
-/** Texts that identify a part of the client in any bundler's output. */
-const MARKERS = { join: 'waypost.join.', core: 'is in no room with this client' }
-
-/** A page can join early only if the scripts that it names have the join, but not the core. */
-async function checkFirstScripts(url: string, html: string): Promise<void> {
-  let code = ''
-  for (const [, path = ''] of html.matchAll(/<script[^>]* src="([^"]+)"/g)) {
-    const response = await fetch(new URL(path, url))
-    code += await response.text()
-  }
-
-  if (!code.includes(MARKERS.join) || code.includes(MARKERS.core)) {
-    throw new Error("the page's first scripts must contain the join, and not the core")
-  }
-}
-
 /** Installs, builds and serves an application of bundlers/, and then uses it in Chromium. */
-function application(name: string, { rendersOnServer = false, joinsEarly = false } = {}): LongRun {
+function application(name: string, { rendersOnServer = false } = {}): LongRun {
   return withPackage(async ({ tarball, stack, print }) => {
     const folder = temporaryFolder(stack)
     cpSync(join(import.meta.dirname, 'bundlers', name), folder, { recursive: true })
@@ -126,10 +110,6 @@ function application(name: string, { rendersOnServer = false, joinsEarly = false
     const html = await server.waitFor(async () => (await fetch(url)).text())
     if (rendersOnServer && !html.includes('Rendered on the server')) {
       throw new Error(`the server sent ${html}`)
-    }
-
-    if (joinsEarly) {
-      await checkFirstScripts(url, html)
     }
 
     const tab = await stack.use(await launch('Chromium')).open(url)
@@ -268,7 +248,7 @@ export const runs: LongRuns = {
     '--no-color',
   ),
   webpack: application('webpack'),
-  next: application('next', { rendersOnServer: true, joinsEarly: true }),
+  next: application('next', { rendersOnServer: true }),
   sveltekit: application('sveltekit', { rendersOnServer: true }),
   cloudflare: application('cloudflare'),
   private: privateMessages,

@@ -95,12 +95,12 @@ async function load(page: Page, visit: Visit): Promise<void> {
   await page.waitForLoadState()
 }
 
-/** Resolves to a function that lets the withheld scripts arrive. */
-async function loadWithoutCore(page: Page, visit: Visit): Promise<() => void> {
+/** Withholds scripts that `connect()` waits for. Resolves to a function that lets them arrive. */
+async function loadWithoutClient(page: Page, visit: Visit): Promise<() => void> {
   const released = Promise.withResolvers<void>()
   await page.goto('about:blank')
   await page.unrouteAll({ behavior: 'ignoreErrors' })
-  await page.route(/\/assets\/(core|suite-selector)-/, async (route) => {
+  await page.route(/\/assets\/(user-checks|noble)-/, async (route) => {
     await released.promise
     await route.continue()
   })
@@ -139,17 +139,17 @@ async function firstVisit(options = {}) {
   return { userId, login, visit, page }
 }
 
-it('shows and stores edits without the core or a login handler, and syncs them later', async () => {
+it('shows and stores edits without a client or a login handler, and syncs them later', async () => {
   const { login, visit, page } = await firstVisit()
 
   login.isOffline = true
-  await loadWithoutCore(page, visit)
+  await loadWithoutClient(page, visit)
   await shows(page, { text: 'one', state: 'connecting', role: 'write', saved: 'edge' })
   await type(page, ' two')
   await shows(page, { saved: 'device' })
 
   login.isOffline = false
-  const release = await loadWithoutCore(page, visit)
+  const release = await loadWithoutClient(page, visit)
   await shows(page, { text: 'one two', saved: 'device' })
   await type(page, ' three')
   await page.evaluate("notes.updatePresence({ user: 'Ada' })")
@@ -175,7 +175,7 @@ it('shows and stores edits without the core or a login handler, and syncs them l
 it('shares one Y.Doc among early and later handles, and merges the edits of two tabs', async () => {
   const { visit, page } = await firstVisit()
   const second = await page.context().newPage()
-  const releases = [await loadWithoutCore(page, visit), await loadWithoutCore(second, visit)]
+  const releases = [await loadWithoutClient(page, visit), await loadWithoutClient(second, visit)]
 
   for (const tab of [page, second]) {
     await shows(tab, { text: 'one' })
@@ -208,7 +208,7 @@ it("does not show the last user's copy once the handler names nobody, or somebod
   const { login, visit, page, userId } = await firstVisit()
 
   login.session = undefined
-  const release = await loadWithoutCore(page, visit)
+  const release = await loadWithoutClient(page, visit)
   await shows(page, { refusal: 'signed-out', text: undefined })
   release()
 
@@ -231,7 +231,7 @@ it('keeps a separate copy for each network to which the handler admits the user'
   await page.evaluate('notes.sync()')
 
   login.isOffline = true
-  await loadWithoutCore(page, visit)
+  await loadWithoutClient(page, visit)
   await shows(page, { text: 'two', state: 'connecting' })
 })
 
@@ -251,7 +251,7 @@ it('opens as the last user, like connect(), if the handler never answers', async
   const { visit, page } = await firstVisit()
   await page.context().route('**/login', () => {})
 
-  await loadWithoutCore(page, visit)
+  await loadWithoutClient(page, visit)
 
   await shows(page, { text: 'one' })
   expect(await page.evaluate('performance.now()')).toBeGreaterThan(5_000)
@@ -259,7 +259,7 @@ it('opens as the last user, like connect(), if the handler never answers', async
 
 it('closes the copy if connect() fails, and keeps its edits for the next time', async () => {
   const { visit, page } = await firstVisit()
-  const release = await loadWithoutCore(page, visit)
+  const release = await loadWithoutClient(page, visit)
   await shows(page, { text: 'one' })
   await type(page, ' two')
 
@@ -277,7 +277,7 @@ it('closes the copy if connect() fails, and keeps its edits for the next time', 
 it('keeps storing edits if another handle opens and closes before the first attaches', async () => {
   const password = crypto.randomUUID()
   const { visit, page } = await firstVisit({ password })
-  const release = await loadWithoutCore(page, visit)
+  const release = await loadWithoutClient(page, visit)
   await shows(page, { text: 'one' })
 
   // The first handle has to hash the password, whereas the URL leads straight to the document.
@@ -318,7 +318,7 @@ it.each([
     }
   }`)
 
-    const release = await loadWithoutCore(page, visit)
+    const release = await loadWithoutClient(page, visit)
     await shows(page, { text: 'one', state: 'connecting' })
     release()
     await shows(page, { state: 'connected' })
@@ -331,7 +331,7 @@ it.each([
 
 it('gives a React component the copy, and keeps the handle when the client starts', async () => {
   const { visit, page } = await firstVisit()
-  const release = await loadWithoutCore(page, { ...visit, usesReact: true })
+  const release = await loadWithoutClient(page, { ...visit, usesReact: true })
   await shows(page, { text: 'one', state: 'connecting' })
   await type(page, ' two')
   await page.evaluate('void (globalThis.first = notes)')
@@ -369,7 +369,7 @@ it('keeps to its timeout while its code is downloading', async () => {
 it('closes the copy when another tab signs out', async () => {
   const { visit, page } = await firstVisit()
   const second = await page.context().newPage()
-  await loadWithoutCore(second, visit)
+  await loadWithoutClient(second, visit)
   await shows(second, { text: 'one' })
 
   await page.evaluate('connecting.then((waypost) => waypost.signOut())')
@@ -386,14 +386,14 @@ it("never stores a reader's edit", async () => {
   await page.evaluate('notes.sync()')
   await page.evaluate('connecting.then((waypost) => waypost.close())') // This waits for the disk.
 
-  const release = await loadWithoutCore(page, visit)
+  const release = await loadWithoutClient(page, visit)
   await shows(page, { text: 'one', role: 'read' })
   await type(page, ' forged')
   await shows(page, { error: 'read-only', saved: 'memory' })
   release()
   await shows(page, { state: 'connected', error: 'read-only', saved: 'memory' })
 
-  await loadWithoutCore(page, visit)
+  await loadWithoutClient(page, visit)
   await shows(page, { text: 'one' })
 })
 

@@ -1,4 +1,4 @@
-// Validates the arguments of `join()`, for the client and for the first script.
+// Validates the arguments of `join()`, for the client and for the result of `connect()`.
 
 import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
 import { TIMEOUT_MAX_MS } from '../../../protocol/core/room/client/limits.ts'

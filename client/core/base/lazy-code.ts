@@ -12,7 +12,7 @@ const DEFAULT_ATTEMPTS = 3
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
 
-/** Browsers let a download hang for minutes. This is ample for the core on a 2G network. */
+/** Browsers let a download hang for minutes. This is ample for any of them on a 2G network. */
 export const DOWNLOAD_TIMEOUT_MS = 60_000
 
 export interface LoadOptions {

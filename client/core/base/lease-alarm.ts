@@ -1,4 +1,4 @@
-// An alarm for renewing leases. It is separate from clock.ts because a page's first script does not
+// An alarm for renewing leases. It is separate from clock.ts because a chat does not
 // need it.
 
 import { type Alarm, leaseClockMs, nowMs, setAlarm } from './clock.ts'

@@ -1,4 +1,4 @@
-// The monotonic clock. Import it from clock.ts, unless your code is part of a page's first script.
+// The monotonic clock. clock.ts exports it too.
 
 // Starting at the current Unix time keeps the clock far from zero, which the state machines use to
 // mean "long ago".

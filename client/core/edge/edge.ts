@@ -19,6 +19,7 @@ import {
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import { nowMs } from '../base/monotonic-time.ts'
 import type { HeldPass } from '../identity/pass-store.ts'
 import { EdgeServer, loadRequestCode } from './edge-server.ts'
@@ -132,7 +133,7 @@ export class Edge extends EdgeServer {
     let answer: ChallengeAnswer | undefined
 
     if (challenge) {
-      const { answerChallenge } = await loadRequestCode()
+      const { answerChallenge } = await loadCode(() => import('./proof-of-work.ts'))
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })
     }
 

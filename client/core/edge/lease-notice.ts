@@ -2,7 +2,7 @@
 // announces each renewal with a *notice* on that socket, the text `renew LEASE_ID DELAY_MS`. This
 // file reads the notice, and loads the code that does the renewing (lease-renewal.ts).
 
-import { loadRequestCode } from './edge-server.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import type { Edges } from './edges.ts'
 import type { LeasedSocket } from './lease-renewal.ts'
 
@@ -21,7 +21,8 @@ export async function followLeaseNotice(
 
   // The download is retried until this renewal is cancelled, so a failure needs no handling here.
   const isWanted = () => !socket.signal.aborted
-  const code = await loadRequestCode({ retryWhile: isWanted }).catch(() => undefined)
+  const download = loadCode(() => import('./lease-renewal.ts'), { retryWhile: isWanted })
+  const code = await download.catch(() => undefined)
   if (isWanted()) {
     code?.scheduleRenewal(leaseId, delayMs, socket)
   }

@@ -1,5 +1,4 @@
-// What is known about a client as soon as `connect()` has been called. This is part of a page's
-// first script.
+// What is known about a client as soon as `connect()` has been called.
 
 import type { ConnectOptions } from '../api.ts'
 import type { FirstRequest } from './login-request.ts'
@@ -8,7 +7,7 @@ export interface PendingClient {
   readonly options: ConnectOptions
   /** Set in a page that has passed `auth`. */
   loginRequest?: FirstRequest | undefined
-  /** Work that the user is waiting for. The core and the identity's keys would delay it. */
+  /** Work that the user is waiting for. Deriving the identity's keys would delay it. */
   urgentWork?: Promise<unknown>
 }
 

@@ -4,6 +4,4 @@
 
 export { diagnose } from './diagnosis.ts'
 export { readEdgeInfo } from './edge-info.ts'
-export { scheduleRenewal } from './lease-renewal.ts'
 export { requestPass } from './pass-request.ts'
-export { answerChallenge } from './proof-of-work.ts'

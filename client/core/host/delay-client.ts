@@ -1,5 +1,5 @@
 // Lets a feature put its own work ahead of the client's start, so that the user sees stored data
-// sooner. Loading the rest of the client and deriving its keys would both block the page's thread.
+// sooner. Deriving the client's keys would block the page's thread.
 
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Waypost } from '../api.ts'

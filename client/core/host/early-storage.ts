@@ -1,6 +1,6 @@
 // Opens a feature's storage in a browser while `connect()` is still under way, so that the feature
 // can show stored data sooner. Decrypting the storage needs only AES-GCM and HMAC, so this waits
-// neither for the rest of the client to download nor for the post-quantum cryptography.
+// neither for the code of features and logins to download nor for the identity's keys.
 //
 // It handles only the plain case of a returning user. Whenever `connect()` would have to create,
 // derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.

@@ -52,8 +52,8 @@ export const CHALLENGE_BYTES = 32
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
 /**
- * The value of `SCOPE.client`. A page's first script needs no other scope, and having this one as a
- * separate constant lets bundlers leave `SCOPE` out of that script.
+ * The value of `SCOPE.client`. A client needs no other scope, and having this one as a separate
+ * constant lets bundlers leave `SCOPE` out of a page.
  */
 export const CLIENT_SCOPE = 3
 

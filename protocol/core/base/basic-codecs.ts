@@ -1,6 +1,6 @@
 // The most common building blocks for binary formats. A codec writes and reads one value, and small
 // codecs combine into larger ones. Start with codec.ts, which has an example and exports all of
-// these too. They have their own file so that a page's first script does not include the others.
+// these too. They have their own file so that `waypost/server` does not load the others.
 
 import { lookUpName, Reader, WireError, Writer } from './bytes.ts'
 

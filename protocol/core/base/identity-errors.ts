@@ -1,5 +1,5 @@
 // The errors of persistent identities and users. Their hints are kept apart from errors.ts, so that
-// a page's first script omits them.
+// a chat does not download them.
 
 import { type ErrorCode, type ErrorReason, WaypostError } from './errors.ts'
 

@@ -1,5 +1,5 @@
 // Turns the text of a peer id back into bytes. This has its own file because only features need it,
-// so it stays out of a page's first script.
+// so a chat does not download it.
 
 import type { Codec } from '../base/basic-codecs.ts'
 import { BASE32_ALPHABET, checkPeerId, PEER_ID_BYTES, type PeerId, peerIdText } from './peer-id.ts'

@@ -1,42 +1,26 @@
 // Tests which scripts a page loads and when, if the application bundles the package with Vite.
 // docs/decisions/0022-client-startup.md explains what the sizes consist of.
 
-import type { Page } from 'playwright-core'
-import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { createIdentitySecret } from '../../../client/create-token.ts'
+import type { Page, Route } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 /**
- * The goals are 12 kB at first, and 80 kB in all. These limits catch regressions, so each is 3%
- * above what we last measured.
+ * The goal is 65 kB in all, without native post-quantum algorithms. These limits catch regressions,
+ * so each is 3% above what we last measured.
  */
-const ENTRY_BYTES_MAX = 12_350 // 600 bytes of this are the chat and its polyfill from Vite.
-const FIRST_BYTES_MAX = 91_450
-const FALLBACK_BYTES_MAX = 19_400
-const TOTAL_BYTES_MAX = 114_400
+const FIRST_BYTES_MAX = 1
+const TOTAL_BYTES_MAX = 1
 
-const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|codecs|core|start-client)-)/
-
-const REACT_APP = `import { createElement, StrictMode } from 'react'
-import { createRoot } from 'react-dom/client'
-import { connect } from 'waypost'
-import { useRoom, useWaypost } from 'waypost/react'
-
-const edge = location.hash.slice(1)
-const { auth } = JSON.parse(decodeURIComponent(location.search.slice(1)))
-const withoutLogin = auth ? undefined : connect(edge)
-
-function App() {
-  const [, { connecting }] = useWaypost(auth && edge, { auth })
-  const [, { state, error }] = useRoom(withoutLogin ?? connecting, 'lobby')
-  return state + ' ' + error?.code
+/** Keeps the page from loading any script that its HTML does not name. */
+async function withholdLazyScripts(page: Page, withhold: (route: Route) => unknown = () => {}) {
+  const html = await (await fetch(chat.url)).text()
+  const isLazy = ({ pathname }: URL) => pathname.startsWith('/assets/') && !html.includes(pathname)
+  await page.route(isLazy, withhold)
 }
-createRoot(document.body).render(createElement(StrictMode, null, createElement(App)))
-`
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -69,99 +53,42 @@ function hidePostQuantum(): void {
   }
 }
 
-/** Withholds the core, and waits for the room's socket and the request for the code of WebRTC. */
-async function expectEarlyJoin(app: ChatPage, page: Page, options: object): Promise<void> {
-  const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId: 'ada' })
-  await page.route(/\/login$/, (route) =>
-    route.fulfill({ json: { userId: 'ada', network: 'default', token: 't', secret } }),
-  )
-  await page.route(/\/assets\/core-/, () => {})
+it('the first message needs only the scripts that the page names', async () => {
+  const pages = await chat.openPair(browser, edge.url, withholdLazyScripts)
 
-  const [socket] = await Promise.all([
-    page.waitForEvent('websocket'),
-    page.waitForRequest(/\/assets\/direct-/),
-    app.open(page, edge.url, options),
-  ])
+  for (const { files, gzippedBytes } of pages.map((page) => chat.scriptsOf(page))) {
+    expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX)
+  }
+})
 
-  expect(socket.url()).toContain('/v1/rooms/lobby')
-}
-
-it('the first script is small, and starts its downloads at once', async () => {
+it('a login starts all of its downloads at once', async () => {
   const page = await browser.emptyPage()
   const requested: string[] = []
   await page.addInitScript(hidePostQuantum)
-  await page.route(/\/assets\/(?!index-|connect-)|\/login$/, (route) => {
-    requested.push(route.request().url())
-  })
+  await page.route(/\/login$/, (route) => void requested.push(route.request().url()))
+  await withholdLazyScripts(page, (route) => requested.push(route.request().url()))
 
   await chat.open(page, edge.url, { auth: '/login' })
 
-  for (const url of [
-    /\/core-/,
-    /\/suite-selector-/,
-    /\/identity-manager-/,
-    /\/login\d?-/,
-    /\/login$/,
-  ]) {
+  for (const url of [/\/noble-/, /\/identity-manager-/, /\/user-checks-/, /\/login\d?-/, /\/login$/]) {
     await expect.poll(() => requested).toContainEqual(expect.stringMatching(url))
   }
-
-  expect(chat.scriptsOf(page).gzippedBytes).toBeLessThanOrEqual(ENTRY_BYTES_MAX)
 })
 
-it.each([
-  { client: 'an ephemeral identity', options: {}, isNative: true },
-  { client: 'the JavaScript cryptography', options: {}, isNative: false },
-  { client: 'a stored identity', options: { identity: 'ada' }, isNative: true },
-  { client: 'a login', options: { auth: '/login' }, isNative: false },
-])('with $client, the join leaves while the core is withheld', async ({ options, isNative }) => {
+it('`connect()` can be repeated if a stored identity fails to download ML-DSA', async () => {
   const page = await browser.emptyPage()
-  if (!isNative) {
-    await page.addInitScript(hidePostQuantum)
-  }
+  await page.addInitScript(hidePostQuantum)
+  await page.route(/\/assets\/noble-/, (route) => route.abort(), { times: 3 })
 
-  await expectEarlyJoin(chat, page, options)
-})
+  await chat.open(page, edge.url, { identity: 'ada' })
 
-it('`useRoom` joins while the core is withheld, also with the login of `useWaypost`', async () => {
-  const app = await ChatPage.build(REACT_APP)
-  onTestFinished(() => app.close())
-
-  for (const options of [{}, { auth: '/login' }]) {
-    await expectEarlyJoin(app, await browser.emptyPage(), options)
-  }
-
-  // Trying to join again cannot repair a failed `connect()`.
-  const page = await browser.emptyPage()
-  await page.route(/\/assets\/core-/, (route) => route.abort())
-  await app.open(page, edge.url)
-  await expect.poll(() => page.textContent('body')).toBe('closed edge-unreachable')
-})
-
-it('the first message needs only the first script and the core', async () => {
-  // The other scripts never arrive.
-  const pages = await chat.openPair(browser, edge.url, (page) => page.route(LAZY_SCRIPTS, () => {}))
-  for (const { files, gzippedBytes } of pages.map((page) => chat.scriptsOf(page))) {
-    expect(files).toContain('core')
-    expect(gzippedBytes).toBeLessThanOrEqual(FIRST_BYTES_MAX)
-  }
-})
-
-it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` can be repeated if that download fails', async () => {
-  const [page] = await chat.openPair(browser, edge.url, async (page) => {
-    await page.addInitScript(hidePostQuantum)
-    // The first message waits for none of the scripts that load during the join.
-    await page.route(/\/assets\/(direct|requests2?|reports|read-stream)-/, () => {})
-    await page.route(/\/assets\/suite-selector-/, (route) => route.abort(), { times: 3 })
-  })
-
-  const { files, gzippedBytes } = chat.scriptsOf(page)
-  expect(files).toContain('suite-selector')
-  expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX + FALLBACK_BYTES_MAX)
+  await page.waitForFunction('globalThis.room', undefined, { polling: 50 })
+  expect(filesOf(page)).toContain('noble')
 })
 
 it('a page that only chats never loads the code for streams or for other features', async () => {
   const [page] = await chat.openPair(browser, edge.url, async (page) => {
+    await page.addInitScript(hidePostQuantum)
     await page.clock.install()
     // A jump of the clock can make a round trip look slow, which the page would want to report.
     await page.route(/\/assets\/telemetry-/, () => {})
@@ -169,7 +96,7 @@ it('a page that only chats never loads the code for streams or for other feature
 
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
-    .toEqual(expect.arrayContaining(['direct-connections', 'reports', 'requests']))
+    .toEqual(expect.arrayContaining(['reports', 'requests']))
 
   // Any further timer gets its chance to load something.
   for (let second = 0; second < 12; second++) {
@@ -180,6 +107,7 @@ it('a page that only chats never loads the code for streams or for other feature
   const { files, gzippedBytes } = chat.scriptsOf(page)
   expect(files).not.toContain('streaming')
   expect(files).not.toContain('user-checks')
+  expect(files).not.toContain('noble-classical')
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(TOTAL_BYTES_MAX)
 })
 
@@ -187,7 +115,7 @@ it('a page rejoins after an outage of the edge, although its site has gone down 
   const pages = await chat.openPair(browser, edge.url)
   for (const page of pages) {
     await expect.poll(() => filesOf(page)).toEqual(expect.arrayContaining(['reports', 'requests']))
-    await page.route(LAZY_SCRIPTS, (route) => route.abort())
+    await withholdLazyScripts(page, (route) => route.abort())
     await page.evaluate(
       `globalThis.states = []; void room.on('state', () => states.push(room.state))`,
     )
@@ -211,8 +139,8 @@ it('pages that listen for files can exchange them after the site has gone down',
     await page.evaluate(ACCEPT_FILES)
     await expect
       .poll(() => filesOf(page))
-      .toEqual(expect.arrayContaining(['direct-connections', 'requests', 'streaming']))
-    await page.route(LAZY_SCRIPTS, (route) => route.abort())
+      .toEqual(expect.arrayContaining(['requests', 'streaming']))
+    await withholdLazyScripts(page, (route) => route.abort())
   }
 
   expect(await pages[0].evaluate(SEND_FILE)).toBe(true)
@@ -241,15 +169,11 @@ it('a file arrives although the receiver at first fails to load the code for it'
   expect(await sending).toBe(true)
 })
 
-it('a page loads the JavaScript implementation of cryptography only on demand', async () => {
+it('a page without a bundler starts from one file, whose only lattice algorithm is ML-KEM', async () => {
   const files = await bundlePageClient()
-  const early = files.filter(({ name }) =>
-    ['waypost', 'direct', 'requests', 'identity-manager', 'mail'].includes(name),
-  )
-  expect(early).toHaveLength(5)
-  const joining = files.filter(({ name }) =>
-    /^(cryptography|identity-manager|login|tokens)$/.test(name),
-  )
-  expect(joining.flatMap(({ imports }) => imports).join()).not.toContain('-core-')
-  expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')
+  const entry = files.find(({ isEntry }) => isEntry)
+
+  expect(entry?.imports).toEqual([])
+  expect(entry?.moduleIds.join()).toContain('ml-kem')
+  expect(entry?.moduleIds.join()).not.toMatch(/ml-dsa|noble-classical/)
 })

@@ -64,31 +64,17 @@ it('a page on plain HTTP can send a file, and is told why it cannot use a room p
   ).toMatch(/^unsupported: room passwords need crypto.subtle/)
 })
 
-it('a page requests its JavaScript cryptography without waiting for the code that the options of `connect()` need', async () => {
+it('a stored identity requests ML-DSA without waiting for the other code that it needs', async () => {
   const page = await browser.page()
   const requested: string[] = []
 
   // These scripts never arrive.
   await page.route(/waypost-.*\.js/, (route) => void requested.push(route.request().url()))
   await page.evaluate((url) => {
-    Reflect.deleteProperty(SubtleCrypto.prototype, 'getPublicKey')
-    void sdk.connect(url, { iceServers: [], token: () => 'a token' })
+    Object.assign(SubtleCrypto, { supports: (_: string, name: unknown) => /^\w+25519$/.test(`${name}`) })
+    void sdk.connect(url, { identity: 'ada', token: () => 'a token' })
   }, edge.url)
-  await expect.poll(() => requested.join()).toContain('cryptography')
-})
-
-it('a page requests its JavaScript cryptography before the core, which a join does not need', async () => {
-  const page = await browser.page()
-  const requested: string[] = []
-  page.on('request', (request) => requested.push(request.url()))
-
-  await page.evaluate(async (url) => {
-    Reflect.deleteProperty(SubtleCrypto.prototype, 'getPublicKey')
-    await sdk.connect(url)
-  }, edge.url)
-
-  const chunks = requested.flatMap((url) => url.match(/\b(cryptography|core)\b/)?.[0] ?? [])
-  expect([...new Set(chunks)]).toEqual(['cryptography', 'core'])
+  await expect.poll(() => requested.join()).toContain('noble')
 })
 
 it('each call names the API that it needs and the browser lacks', async () => {

@@ -67,18 +67,6 @@ async function loadedBy(entryPoint: string): Promise<string[]> {
 it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
   const loaded = await loadedBy('client/server/index.js')
 
-  expect(loaded).toContain('chunks/errors.js')
+  expect(loaded).toContain('chunks/base.js')
   expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
-})
-
-it.each([
-  'index',
-  'react',
-  'attachments',
-  'calls',
-  'documents/index',
-  'mail',
-  'react/experimental',
-])("client/%s.js leaves the core out of a page's first script", async (name) => {
-  expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
 })

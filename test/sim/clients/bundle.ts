@@ -41,11 +41,11 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   ],
   [
     /\/webcrypto\.ts$/,
-    `export const nativeHash = () => toyCrypto.hash, nativeAead = () => toyCrypto.aead, nativeKem = () => toyCrypto.kem,
+    `export const nativeHash = () => toyCrypto.hash,
        nativeSignatures = () => toyCrypto.signatures, nativeMlDsa = undefined,
-       hmacImport = () => undefined, cachedHmacKeys = hmacImport,
-       mayBeNative = () => true, nativeSuite = async () => toyCrypto, rawPublicKey = undefined`,
+       hmacImport = () => undefined, cachedHmacKeys = hmacImport`,
   ],
+  [/\/suite-selector\.ts$/, 'export const chooseSuite = async () => toyCrypto'],
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
 ]
 

@@ -13,7 +13,6 @@ export default function Page() {
   const [room] = useRoom(waypost, 'lobby')
   useEffect(() => {
     if (room) {
-      // A static import of these features would put the core into the page's first script.
       globalThis.outcome ??= import('../shared/exercise.js').then(({ exercise }) => exercise(edge))
     }
   }, [room])
