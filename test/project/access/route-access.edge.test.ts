@@ -11,7 +11,7 @@ import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
 import { hashAudience, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
+import { CONTEXTS, ED25519_SEED_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { identityFromSeed, type Signer } from '../../../protocol/core/identity/keys.ts'
@@ -370,8 +370,9 @@ describe("access table, for a thief who has broken the Ed25519 key of the data's
     await expectAdmitted(edgeWith({}), thief, OF_ANYONE)
   })
 
-  it("a pass for the owner's keys, called ephemeral, is that of a stranger", async () => {
-    const twin = await identityFromSeed(suite, OWNER_SEED, 'ephemeral')
+  it("a pass for the owner's Ed25519 key, called ephemeral, is that of a stranger", async () => {
+    const ed25519Seed = await suite.hash.expand(OWNER_SEED, ED25519_SEED_LABEL, 32)
+    const twin = await identityFromSeed(suite, ed25519Seed, 'ephemeral')
     const { pass } = await (await requestPass(twin)).json<{ pass: string }>()
     expect(readPass(pass)?.subject).toEqual(twin.id)
 

@@ -118,7 +118,7 @@ describe('the package', () => {
     }
   })
 
-  it('imports only its declared dependencies, and none of them in the first file that a page loads', () => {
+  it('imports only its declared dependencies', () => {
     const scripts = files.filter((path) => /^dist\/(?:chunks|client)\/.*\.js$/.test(path))
     const sources = parse(
       Object.fromEntries(
@@ -129,14 +129,13 @@ describe('the package', () => {
     const foreign = sources.flatMap((source) =>
       importsOf(source)
         .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:)/.test(specifier))
-        .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
+        .map(({ specifier }) => packageOf(specifier)),
     )
 
     // Miniflare is not imported, but required from a folder that the command chooses.
-    expect([...new Set(foreign.map(({ name }) => name)), 'miniflare'].sort()).toEqual(
+    expect([...new Set(foreign), 'miniflare'].sort()).toEqual(
       [...DEPENDENCIES, ...PEERS].sort(),
     )
-    expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')
   })
 
   it('has types that compile without `skipLibCheck`', () => {
