@@ -11,7 +11,7 @@ import type { FeatureStatus } from './base/status-report.ts'
 import type { Extensions } from './extensions.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { RoomRelay } from './link/relay.ts'
+import type { RoomConnection } from './room/room-connection.ts'
 
 /** All features of one client. host/feature-registry.ts implements it. */
 export interface ClientFeatures {
@@ -37,7 +37,7 @@ export interface ClientFeatures {
    * Takes away the member's user id and rights if its key is not that user's, and restores them
    * once it is. Call this before trusting `member.access`.
    */
-  verifyMember(room: RoomRelay, member: KnownMember): void
+  verifyMember(room: RoomConnection, member: KnownMember): void
   /** Calls `verifyMember` for the members of all rooms. */
   verifyAllMembers(): void
   /** Updates the application's `room.unapproved` after this member has arrived or departed. */

@@ -6,6 +6,7 @@
 // peer, such as a browser tab. A room's *view* is the part of it that the application sees.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
+import type { Lane } from '../../protocol/core/link/frames.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
@@ -32,7 +33,7 @@ import type { ClientFeatures, Monitor } from './client-features.ts'
 import type { ClientParts } from './client-parts.ts'
 import { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
-import { routeMessage, routeServiceMessage } from './incoming.ts'
+import { routeMessage, routeRoomMessage, routeServiceMessage } from './incoming.ts'
 import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { PeerLink } from './link/peer-link.ts'
@@ -100,6 +101,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #startVerifying: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
   #lastUpdateNumber = 0
+  #lastStay = 0
 
   constructor(parts: ClientParts, setup: FeatureSetup) {
     this.parts = parts
@@ -135,6 +137,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** Numbers our presence updates and unreliable frames, across all rooms and visits. */
   nextUpdateNumber(): number {
     return ++this.#lastUpdateNumber
+  }
+
+  nextStay(): number {
+    return ++this.#lastStay
   }
 
   #createApi(): Waypost {
@@ -230,24 +236,30 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   // ---- receiving --------------------------------------------------------------------------------
 
-  /** A link calls this with each message for a channel. */
-  receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    routeMessage(this, from, bytes, via, handling)
+  receive(
+    from: PeerLink,
+    lane: Lane | undefined,
+    bytes: Uint8Array,
+    via: Via,
+    handling: Handling,
+  ): void {
+    switch (lane) {
+      case 'service':
+        return routeServiceMessage(this, from, bytes, via, handling)
+
+      case 'broadcasts':
+        return routeRoomMessage(this, from, bytes, via, handling)
+
+      case 'streams':
+        return this.#receiveStreamData(from, bytes, handling)
+
+      default:
+        return routeMessage(this, from, bytes, via, handling)
+    }
   }
 
-  /**
-   * A link calls this with each message of the library's own: a piece of a stream, or a `service`
-   * message, such as one for a feature. Calling `finish` lets the sender send more.
-   */
-  receiveService(
-    from: PeerLink,
-    lane: 'streams' | 'service',
-    bytes: Uint8Array,
-    finish: () => void,
-  ): void {
-    if (lane === 'service') {
-      return routeServiceMessage(this, from, bytes, finish)
-    }
+  #receiveStreamData(from: PeerLink, bytes: Uint8Array, handling: Handling): void {
+    const finish = () => handling.finish()
 
     // If the client closes before the streams' code has loaded, we only call `finish`.
     void this.#ensureStreams().then((streams) => {
@@ -281,24 +293,16 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   // ---- links ------------------------------------------------------------------------------------
 
-  /** Called when a link has switched between direct and relayed, or has gained or lost its path. */
-  pathChanged(link: PeerLink): void {
+  linkChanged(link: PeerLink): void {
     this.streams?.pathChanged(link)
     this.features?.pathChanged(link)
     this.monitor?.pathChanged(link)
 
     for (const view of this.rooms.views.values()) {
-      view.tracker.pathChanged(link.connectionId)
+      view.tracker.linkChanged(link.connectionId)
     }
 
     this.#scheduleStatusEvent()
-  }
-
-  /** Called when a direct connection has come up or gone down. */
-  directChanged({ connectionId }: PeerLink): void {
-    for (const view of this.rooms.views.values()) {
-      view.tracker.linkChanged(connectionId)
-    }
   }
 
   /** Called when a link has closed for good, which fails the streams and requests that used it. */

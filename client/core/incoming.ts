@@ -1,20 +1,18 @@
-// Routes the messages that arrive over a link, which is the connection to one running client of a
-// peer. There are two entry points:
-//
-// - `routeMessage` takes the application's messages, for a room or for the client's own channels.
-// - `routeServiceMessage` takes the library's own messages, for a feature or a room's key exchange.
+// Routes the messages that arrive over a link, to a room, to the client's own channels, or to a
+// feature.
 //
 // An application's message comes with a `Handling`, through which we `accept` or `reject` it, and
 // `finish` it once the sender may send more. `client.dropped` counts a discarded message.
 
-import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
+import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
+import { ROOM_MESSAGE } from '../../protocol/core/room/delivery/frames.ts'
 import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_FEATURE,
   SERVICE_FEATURE_ABSENT,
   SERVICE_FEATURE_EXPECTED,
-  SERVICE_ROOM_KEY,
+  SERVICE_ROOM,
 } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
@@ -116,7 +114,7 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
     client.dropped('wrong-room')
     message.handling.reject('not-in-room')
   } else {
-    view.receiver.receiveByLink(message)
+    view.transport.receiveMessage(message)
   }
 }
 
@@ -138,33 +136,32 @@ function routeToClientChannels(
   }
 }
 
-/** Routes a reliable service message by its first byte. `finish` lets the sender send more. */
+/** Routes one of the client's own reliable messages by its first byte. */
 export function routeServiceMessage(
   client: Receivers,
   from: PeerLink,
   bytes: Uint8Array,
-  finish: () => void,
+  via: Via,
+  handling: Handling,
 ): void {
+  if (bytes[0] === SERVICE_ROOM) {
+    return routeRoomMessage(client, from, bytes.subarray(1), via, handling)
+  }
+
+  // Finishing first lets the sender go on even if a feature throws.
+  handling.finish()
+
   switch (bytes[0]) {
     case SERVICE_FEATURE:
-      client.features?.receive(from, bytes)
-      return finish()
+      return void client.features?.receive(from, bytes)
 
     case SERVICE_FEATURE_EXPECTED:
-      deliverOrReportAbsence(client, from, bytes.subarray(1))
-      return finish()
+      return deliverOrReportAbsence(client, from, bytes.subarray(1))
 
     case SERVICE_FEATURE_ABSENT:
-      client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
-      return finish()
-
-    // Finishing first lets the sender go on even if the key exchange throws.
-    case SERVICE_ROOM_KEY:
-      finish()
-      return routeKeyMessage(client, from, bytes.subarray(1))
+      return client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
 
     default:
-      finish()
       return client.dropped('malformed')
   }
 }
@@ -179,18 +176,25 @@ function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint
   }
 }
 
-function routeKeyMessage(client: Receivers, from: PeerLink, body: Uint8Array): void {
-  const [roomName, message] = tryDecodeCbor(body)
-  if (!(message instanceof Uint8Array)) {
-    return client.dropped('malformed')
+/** Routes a broadcast's frame, or a message about a room's keys or lost broadcasts. */
+export function routeRoomMessage(
+  client: Receivers,
+  from: PeerLink,
+  bytes: Uint8Array,
+  via: Via,
+  handling: Handling,
+): void {
+  const message = tryDecode(ROOM_MESSAGE, bytes)
+  if (message === undefined) {
+    return rejectAndCount(client, { handling }, 'invalid')
   }
 
-  // Only a room with a view has a key. `rooms.all` includes the rooms that we are leaving, whose
-  // members may still need the key to read our last messages.
-  const newest = [...client.rooms.all].findLast((room) => room.view && room.name === roomName)
+  // `rooms.all` includes the rooms that we are leaving, whose members may still need our key.
+  const newest = [...client.rooms.all].findLast(({ view, name }) => view && name === message.room)
   if (newest?.view === undefined) {
-    return client.dropped('wrong-room')
+    client.dropped('wrong-room')
+    return handling.reject('not-in-room')
   }
 
-  newest.view.keys.receive(from, message)
+  newest.view.transport.receiveRoomMessage({ ...message, from, size: bytes.length, via, handling })
 }

@@ -58,7 +58,7 @@ export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'
 export { toContact } from './base/endpoint.ts'
-export { sendAbortedError } from './link/deliveries.ts'
+export { sendAbortedError } from './link/errors.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 
 // The details of talking to an edge.
@@ -69,7 +69,6 @@ export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 
 // Direct connections other than the core's own, such as TCP in Node and calls.
-export { HandshakeLimit } from './link/handshake-limit.ts'
 export {
   type Connector,
   DATA_CHANNELS,

@@ -21,10 +21,10 @@ export interface IncomingItem {
   readonly size: number
   /** True if it must also wait until the application has had the sender's `join` event. */
   readonly waitsForJoinEvent: boolean
-  /**
-   * The edge passes on only what members send, so the sender was one, even if it has left since.
-   */
-  readonly cameViaEdge?: boolean
+  /** True if the edge is known to have listed the sender, even if it has left since. */
+  readonly wasListed?: boolean
+  /** Returns true if the sender has joined again, and the edge has not told us yet. */
+  isOfLaterStay?(): boolean
   proceed(sender: AdmittedSender): void
   reject(reason: Rejection): void
 }

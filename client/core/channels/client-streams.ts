@@ -13,7 +13,7 @@ import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { ClientFeatures } from '../client-features.ts'
 import type { StreamShaper } from '../extensions.ts'
-import { revokedError } from '../link/deliveries.ts'
+import { revokedError } from '../link/errors.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams, type StreamsLink } from '../streams/link-streams.ts'
 import { RemoteEndpoint } from '../streams/remote.ts'
@@ -128,7 +128,7 @@ export class ClientStreams {
       return
     }
 
-    const rooms = link.rights.hasLostAccess ? [room, NO_ROOM] : [room]
+    const rooms = link.hasLostAccess ? [room, NO_ROOM] : [room]
     this.#streamsByLink.get(link)?.withdraw(rooms, notConnectedError())
   }
 

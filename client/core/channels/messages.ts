@@ -24,6 +24,8 @@ export { NO_ROOM }
 interface TransportInfo {
   readonly endpoint: Endpoint
   readonly via: Via
+  /** True if it was sent to the whole room. */
+  readonly isBroadcast?: boolean
   /** In bytes. */
   readonly size: number
   /** Acknowledges or rejects the message, and releases it from the sender's flow control window. */

@@ -72,7 +72,7 @@ export class EarlyMessages {
 
     for (const { bytes, via, handling } of sender.messages) {
       if (from.isVisible) {
-        this.#client.receive(from, bytes, via, handling)
+        this.#client.receive(from, 'messages', bytes, via, handling)
       } else {
         rejectAndCount(this.#client, { handling }, 'unwanted')
       }

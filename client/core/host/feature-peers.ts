@@ -181,11 +181,11 @@ export class PeerDispatcher {
   }
 }
 
-function hasRight(links: Links, { connectionId }: Endpoint, right: Right): boolean {
-  const link = links.all.get(connectionId)
+function hasRight(links: Links, endpoint: Endpoint, right: Right): boolean {
+  const link = links.findByEndpoint(endpoint)
 
   // On an edge that restricts access, each room reports what its members are denied.
-  const access = link?.rights.forFeatures
+  const access = link?.accessForFeatures
   if (access !== undefined) {
     const isDenied = lacks({ access }, DENIED[right])
     return !isDenied

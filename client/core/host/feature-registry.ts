@@ -20,7 +20,7 @@ import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { RoomRelay } from '../link/relay.ts'
+import type { RoomConnection } from '../room/room-connection.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost } from './feature-host.ts'
@@ -279,7 +279,7 @@ class FeatureRegistry implements ClientFeatures {
   // The client calls impostors.ts through this class, so that a page without features does not
   // download that file.
 
-  verifyMember(room: RoomRelay, member: KnownMember): void {
+  verifyMember(room: RoomConnection, member: KnownMember): void {
     verifyMember(this.#client, room, member)
   }
 

@@ -10,8 +10,8 @@ import type { KnownMember, MemberAccess } from '../../../protocol/core/room/clie
 import { oncePerMicrotask } from '../base/machine-runner.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { WaypostClient } from '../client.ts'
-import { ALL_DENIED } from '../link/endpoint-rights.ts'
-import type { RoomRelay } from '../link/relay.ts'
+import { ALL_DENIED } from '../link/peer-link.ts'
+import type { RoomConnection } from '../room/room-connection.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 export function verifyAllMembers(client: WaypostClient): void {
@@ -25,7 +25,7 @@ export function verifyAllMembers(client: WaypostClient): void {
 /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
 export function verifyMember(
   client: WaypostClient,
-  connection: RoomRelay,
+  connection: RoomConnection,
   member: KnownMember,
 ): void {
   const { access } = member
@@ -36,32 +36,18 @@ export function verifyMember(
   // An impostor's access keeps the edge's original in `stated`. We always judge the original.
   const stated = access.stated ?? access
   const isImpostor =
-    stated.userId !== undefined &&
-    (linkContradictsMember(client, member) || hasWrongKey(client, member, stated.userId))
+    stated.userId !== undefined && hasWrongKey(client, member, stated.userId)
   const wasImpostor = access.isImpostor ?? false
   if (isImpostor === wasImpostor) {
     return
   }
 
-  // The room reads the access from the member, while links look it up by connection id.
   member.access = isImpostor ? toImpostorAccess(stated) : stated
   connection.machine.roster.access.set(member.connectionId, member.access)
 
   // Update which members the application sees. We defer that, because the room may be in the middle
   // of announcing its members.
   queueMicrotask(() => client.rooms.views.get(connection.name)?.tracker.refilter())
-}
-
-/**
- * A link takes its user from the member with the same connection id. A malicious edge could list
- * Alice under the connection id of our link to Mallory, whose messages would then appear to come
- * from Alice. So if the link has proved its peer id, that id must be the member's.
- */
-function linkContradictsMember(client: WaypostClient, member: KnownMember): boolean {
-  const link = client.links.all.get(member.connectionId)
-  const provenPeerId = link?.isUnverified ? undefined : link?.id
-
-  return provenPeerId !== undefined && provenPeerId !== member.id
 }
 
 /** Until the feature `users` has loaded, we know no keys, and no key counts as wrong. */

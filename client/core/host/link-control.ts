@@ -44,19 +44,16 @@ export interface LinkControl {
 /** Our end of a circuit. */
 export interface CircuitEnd {
   /** Call this with the bytes that the other end has passed to its `forward`. */
-  receive(kind: 'relay' | 'signal', bytes: Uint8Array): void
+  receive(frame: Uint8Array): void
   /** Call this once the other end has answered, with a callback for when the circuit stalls. */
   confirm(onStall: () => void): void
-  /**
-   * A direct connection that was made through the circuit stays open. Pass `isCutOff` if the
-   * forwarder has stopped forwarding.
-   */
-  close(isCutOff?: boolean): void
+  /** A direct connection that was made through the circuit stays open. */
+  close(): void
 }
 
 export interface LinkView {
   readonly endpoint: Endpoint
-  /** True if a path has finished its handshake, so that a message can be sent now. */
+  /** True if the link has a carrier and keys, so that a message can be sent now. */
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly hasOrAwaitsDirect: boolean
@@ -106,8 +103,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
         return undefined
       }
 
-      const onChange = (link: PeerLink) => client.directChanged(link)
-      return new Circuit(endpoint, forward, client.parts, links, onChange)
+      return new Circuit(endpoint, forward, links)
     },
   }
 })
@@ -122,20 +118,12 @@ function mayOpenCircuit(
     return false
   }
 
-  const existing = links.all.get(endpoint.connectionId)
-  if (existing === undefined) {
-    return true
-  }
-
-  // A forwarder can forge signals and drop records, so we open no circuit to a peer that is already
-  // reachable.
-  const isSamePeer = existing.id === endpoint.id
-  const hasPath = existing.via !== undefined
-  return isSamePeer && (!hasPath || isCutOff)
+  // A forwarder can drop frames, so we open no circuit to a peer that is already reachable.
+  return links.findByEndpoint(endpoint)?.via === undefined || isCutOff
 }
 
 function toLinkView(link: PeerLink, client: WaypostClient): LinkView {
-  const directAliveAtMs = client.links.direct?.receivedAtMs(link)
+  const { directAliveAtMs } = link
 
   return {
     endpoint: link,

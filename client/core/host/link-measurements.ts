@@ -42,7 +42,7 @@ export function ensureMeter(link: PeerLink, client: WaypostClient): void {
   }
 
   const meter = new LinkMeter()
-  link.measureWith({
+  link.meter = {
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
       meter.onSent(bytes, nowMs())
@@ -57,7 +57,7 @@ export function ensureMeter(link: PeerLink, client: WaypostClient): void {
         },
       )
     },
-  })
+  }
 }
 
 /** Jitter and loss are measured only on a direct connection. */

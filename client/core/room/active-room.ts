@@ -17,20 +17,19 @@ import type {
   RoomEventOf,
 } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { HandleState } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
 import { errorForEndReason } from '../edge/socket-error.ts'
-import type { PeerLink } from '../link/peer-link.ts'
-import type { DeferredKeySession } from './deferred-key-session.ts'
-import type { Membership } from './key-session-types.ts'
 import type { PasswordFilter } from './password-filter.ts'
 import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts'
-import { type LinkingClient, updateLinks } from './room-links.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import type { RoomTransport } from './room-transport.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import type { ClientServices } from './client-services.ts'
 
-export interface ActiveRoomOwner extends LinkingClient {
+export interface ActiveRoomOwner extends ClientServices {
   /** The client's list of rooms (room-registry.ts), which we keep informed of our life cycle. */
   readonly rooms: {
     readonly all: Set<ActiveRoom>
@@ -38,19 +37,21 @@ export interface ActiveRoomOwner extends LinkingClient {
     markEnded(room: ActiveRoom): void
   }
   readonly streams:
-    | (LinkingClient['streams'] & {
+    | {
+        onDeparted(member: KnownMember, room: string): void
         closeRoom(room: string): Promise<void>
-        failAll(link: PeerLink): void
-      })
+      }
     | undefined
+  /** Checks the member's key against its user. This must precede any use of the member's rights. */
+  verifyMember(room: RoomConnection, member: KnownMember): void
 }
 
 /** The application's side of the room. */
 export interface ApplicationView {
   /** Resolves when the members that were in the room before us are listed. */
   readonly ready: Promise<void>
-  /** Receives the members' requests for the room's key, also while we are leaving. */
-  readonly keys: DeferredKeySession
+  /** Answers the members' requests for keys and lost broadcasts, also while we are leaving. */
+  readonly transport: RoomTransport
   /** Receives the events about members and messages, after the links have been updated. */
   onEvent(event: RoomEvent): void
   /** `error` is the cause if the connection has ended although we did not leave the room. */
@@ -123,10 +124,6 @@ export class ActiveRoom {
     return this.#view
   }
 
-  get membership(): Membership {
-    return this.#passwordFilter?.membership ?? { name: this.name, credentials: this.#credentials }
-  }
-
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
     const members = [...this.connection.machine.roster.members()]
@@ -145,27 +142,28 @@ export class ActiveRoom {
 
   // ---- joining ----------------------------------------------------------------------------------
 
-  /**
-   * Starts joining. A `hello` is our first handshake message, which then travels with the join. A
-   * room with a password takes none, because its members must prove the password before a
-   * handshake.
-   */
-  start(view?: ApplicationView, hello?: Promise<Hello | undefined>): void {
+  start(view?: ApplicationView): void {
     this.#view = view
-
-    if (this.password === undefined) {
-      void this.connection.start(hello)
-    } else {
-      this.#startWithPassword().catch((error) => this.#fail(error))
-    }
+    this.#start().catch((error) => this.#fail(error))
   }
 
-  async #startWithPassword(): Promise<void> {
-    const code = await loadCode(() => import('./password-filter.ts'))
+  async #start(): Promise<void> {
+    const { connection, password } = this
+    const { links, parts } = this.#owner
+
+    // The application's join carries our card, so that a small room's members can send to us at
+    // once. That of a persistent identity is too large, and follows over each link.
+    if (this.#view !== undefined && !parts.isPersistent) {
+      connection.dispatch({ kind: 'setHello', hello: await links.ownKeys.cardFrame('both') })
+    }
 
     // This gives the connection the room's address, our proof of the password, and its filter.
-    this.#passwordFilter = await code.protectRoom(this, this.#owner)
-    await this.connection.start()
+    if (password !== undefined) {
+      const code = await loadCode(() => import('./password-filter.ts'))
+      this.#passwordFilter = await code.protectRoom(this, this.#credentials, this.#owner)
+    }
+
+    connection.dispatch({ kind: 'start' })
   }
 
   /** Gives up before we have entered the room. The callers of `waitUntilJoined` get the error. */
@@ -290,16 +288,76 @@ export class ActiveRoom {
       case 'drop':
         return this.#owner.dropped(event.reason)
       default:
-        updateLinks(this.#owner, this, event)
+        this.#updateLinks(event)
         return this.#view?.onEvent(event)
     }
   }
 
-  #onEntered({ isRejoin }: RoomEventOf<'entered'>): void {
-    const { links } = this.#owner
-    links.refreshPaths()
-    if (!isRejoin && this.#view !== undefined) {
-      links.connectIfSmallRoom(this.members)
+  /** Passes an event on to the client's links, which all of its rooms share. */
+  #updateLinks(event: RoomEvent): void {
+    const { connection } = this
+    const owner = this.#owner
+    const { links } = owner
+
+    switch (event.kind) {
+      case 'arrived': {
+        const { member, hello } = event
+        owner.verifyMember(connection, member)
+        const link = links.arrived(connection, connection.createRelay(member))
+
+        // This delivers the messages that came early, so the link must know the sender's rights.
+        if (this.#view !== undefined) {
+          link.reveal()
+        }
+
+        if (hello !== undefined) {
+          link.reportKeys()
+          link.receiveRelayed(connection, hello.slice())
+        }
+
+        // We can send to a newcomer first, so it is we who offer it a direct connection.
+        const isNewcomer = this.#state !== 'connecting' && member.credentials.length > 0
+        return isNewcomer && this.#connectsEveryone ? link.connect() : undefined
+      }
+
+      case 'departed':
+        owner.streams?.onDeparted(event.member, this.name)
+        return links.departed(connection, event.member, event.departure)
+
+      // Messages may still be waiting for its return.
+      case 'revoked':
+        return links.findByEndpoint(event.endpoint)?.withdraw(this.name)
+
+      case 'entryChanged':
+        return owner.verifyMember(connection, event.member)
+
+      case 'reachChanged':
+        return links.findByEndpoint(event.member)?.refreshRelay(connection)
+
+      case 'received':
+        if (event.frameKind === 'relay') {
+          links.findByEndpoint(event.member)?.receiveRelayed(connection, event.payload)
+        }
+    }
+  }
+
+  get #connectsEveryone(): boolean {
+    return this.#view !== undefined && this.connection.machine.roster.size < SMALL_ROOM_PEERS_MAX
+  }
+
+  get #links(): PeerLink[] {
+    return this.members.flatMap((member) => this.#owner.links.findByEndpoint(member) ?? [])
+  }
+
+  #onEntered({ isRejoin, isHelloSent }: RoomEventOf<'entered'>): void {
+    if (!isRejoin && this.#connectsEveryone) {
+      for (const link of this.#links) {
+        link.awaitOffer()
+
+        if (isHelloSent) {
+          link.reportKeys()
+        }
+      }
     }
 
     this.#setState('connected')
@@ -308,7 +366,10 @@ export class ActiveRoom {
 
   #onInterrupted(): void {
     this.#leaveNowIfReplacedAndOffline()
-    this.#owner.links.refreshPaths()
+
+    for (const link of this.#links) {
+      link.refreshRelay(this.connection)
+    }
 
     if (this.#state === 'connected') {
       this.#setState('reconnecting')

@@ -4,8 +4,9 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
-import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
-import { makeHello } from '../../../protocol/core/session/handshake/hello.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { encode } from '../../../protocol/core/base/basic-codecs.ts'
+import { ROOM_CREDENTIALS } from '../../../protocol/core/room/delivery/frames.ts'
 import type { Fields, JoinOptions, Room } from '../api.ts'
 import { checkJoin } from '../base/check-join.ts'
 import { checkPresence } from '../base/presence.ts'
@@ -18,6 +19,8 @@ import { RoomView, type ViewServices } from './room-view.ts'
 interface JoiningClient extends ViewServices {
   readonly closedError: WaypostError | undefined
   readonly rooms: RoomRegistry
+  /** Returns a number that is higher than that of any earlier join. */
+  nextStay(): number
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
   registerHandle(handle: Room<Fields>): void
 }
@@ -75,22 +78,18 @@ function startJoining(
   presence: Fields,
   password: string | undefined,
 ): RoomView {
-  const { suite, identity, failures } = client.parts
-
   // A feature may have joined this room for its own purposes, without a password or the means to
   // get the room's key. We leave that room, and join afresh.
   void client.rooms.byName.get(name)?.leave()
 
-  // The credentials are what we present to the other members to get the room's key.
-  const credentials = newCredentials(suite, identity.key.preimage)
+  const stay = client.nextStay()
+  const { credentials: endpoint } = client.parts.identity.connectionKey
+  const credentials = encode(ROOM_CREDENTIALS, { endpoint, stay, passwordProof: NO_BYTES })
+
   const activeRoom = client.makeRoom(name, { credentials, password })
-  const view = new RoomView(activeRoom, client, presence)
+  const view = new RoomView(activeRoom, client, presence, stay)
   client.rooms.views.set(name, view)
 
-  // Our first handshake message can travel with the join, unless members must prove a password. If
-  // creating it fails, we join without it, and each link sends its own later.
-  const hello = password === undefined ? makeHello(suite) : undefined
-  activeRoom.start(view, hello?.catch(failures.reporter('starting a handshake')))
-
+  activeRoom.start(view)
   return view
 }

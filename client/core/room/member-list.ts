@@ -66,7 +66,7 @@ export class MemberList {
     const { snapshot, access, member } = entry
     const hasSameAccess =
       access?.user === member.access?.user && access?.denied === member.access?.denied
-    return !hasSameAccess || snapshot.via !== this.#findVia(connectionId)
+    return !hasSameAccess || snapshot.via !== this.#findVia(member)
   }
 
   // ---- current members --------------------------------------------------------------------------
@@ -85,7 +85,7 @@ export class MemberList {
   isReachable(member: KnownMember): boolean {
     const link = this.#links.findByEndpoint(member)
     const hasSocket = member.attendance === 'present'
-    const isForwardedByMember = Boolean(link?.confirmedCircuit)
+    const isForwardedByMember = link?.hasConfirmedCircuit === true
 
     return hasSocket || link?.isDirectAlive || isForwardedByMember
   }
@@ -145,15 +145,15 @@ export class MemberList {
 
   #createSnapshot(member: KnownMember, state: PeerState, presence: Fields): RoomPeer<Fields> {
     const { connectionId } = member
-    const via = this.#findVia(connectionId)
+    const via = this.#findVia(member)
     const contact = toContact(member)
     const marks = { isSelf: false, isServer: isServerUser(contact) }
 
     return { ...contact, ...marks, connectionId, state, presence, via } as RoomPeer<Fields>
   }
 
-  #findVia(connectionId: string): Via | undefined {
-    const link = this.#links.all.get(connectionId)
+  #findVia(member: KnownMember): Via | undefined {
+    const link = this.#links.findByEndpoint(member)
 
     // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
     // unreachable in that case.

@@ -9,7 +9,6 @@ import {
   type KnownMember,
   lacks,
 } from '../../../protocol/core/room/client/roster.ts'
-import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
 import type { MembershipInput } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, RoomPeer } from '../api.ts'
@@ -18,12 +17,9 @@ import type { Channels } from '../channels/channels.ts'
 import type { ClientFeatures } from '../client-features.ts'
 import type { ActiveRoom } from './active-room.ts'
 import type { ClientServices } from './client-services.ts'
-import type { DeferredKeySession } from './deferred-key-session.ts'
 import type { HostTracker } from './host-tracker.ts'
 import type { MemberList } from './member-list.ts'
-import type { MessageDelivery } from './message-delivery.ts'
-import type { MessageReceiver } from './message-receiver.ts'
-import type { SealedFrames } from './sealed-frames.ts'
+import type { RoomTransport } from './room-transport.ts'
 
 /**
  * - `visible`: the application sees the member.
@@ -46,18 +42,13 @@ interface TrackedRoom {
   /** Only the visible members. */
   readonly members: MemberList
   readonly hostTracker: HostTracker
-  readonly keys: DeferredKeySession
-  readonly frames: SealedFrames
-  readonly delivery: MessageDelivery
-  readonly receiver: MessageReceiver
+  readonly transport: RoomTransport
   readonly channels: Channels<RoomPeer<Fields>>
   /** Feeds the membership machine, which emits the application's `join`, `update` and `leave`. */
   dispatch(input: MembershipInput<never>): void
 }
 
 export class MemberTracker {
-  /** The members that may hold the room's key. */
-  readonly #keyHolders = new WeakSet<KnownMember>()
   readonly #room: TrackedRoom
   readonly #client: TrackingClient
   #isExcludedByFeature: ((endpoint: Endpoint) => boolean) | undefined
@@ -77,10 +68,6 @@ export class MemberTracker {
     return this.#client.links.blocked.has(endpoint.id) ? 'blocked' : 'visible'
   }
 
-  isKeyHolder(member: KnownMember): boolean {
-    return this.#keyHolders.has(member)
-  }
-
   /** Lets a feature keep certain members out of the room. */
   exclude(isExcluded: (endpoint: Endpoint) => boolean): void {
     this.#isExcludedByFeature = isExcluded
@@ -89,7 +76,7 @@ export class MemberTracker {
 
   /** Call this when the standing of any member may have changed. */
   refilter(): void {
-    const { name, activeRoom, members, delivery } = this.#room
+    const { name, activeRoom, members, transport } = this.#room
 
     for (const member of activeRoom.members) {
       const standing = this.standingOf(member)
@@ -97,7 +84,7 @@ export class MemberTracker {
         this.#client.links.findByEndpoint(member)?.withdraw(name)
         this.onDeparted(member, 'revoked')
       } else if (standing === 'blocked') {
-        delivery.setBlocked(member, true)
+        transport.addMember(member, true)
         this.#removeVisible(member, 'revoked')
       } else if (!members.isCurrent(member.connectionId)) {
         this.onArrived(member)
@@ -108,19 +95,14 @@ export class MemberTracker {
   // ---- arriving and departing -------------------------------------------------------------------
 
   onArrived(member: KnownMember): void {
-    const { name, state, hostTracker, delivery, receiver } = this.#room
+    const { name, state, hostTracker, transport } = this.#room
 
     // The application finds impostors in `room.unapproved`, so each arrival and departure may
     // change that list.
     this.#client.features?.updateUnapproved(name, member)
 
-    // A member has no link if a malicious edge has given it another peer's connection id.
     const standing = this.standingOf(member)
-    if (
-      state === 'closed' ||
-      standing === 'excluded' ||
-      !this.#client.links.findByEndpoint(member)
-    ) {
+    if (state === 'closed' || standing === 'excluded') {
       return
     }
 
@@ -128,25 +110,9 @@ export class MemberTracker {
       hostTracker.onMemberChanged(member)
     }
 
-    const isBlocked = standing === 'blocked'
-    delivery.setBlocked(member, isBlocked)
-
-    if (isBlocked) {
-      receiver.forget(member, { isBlocked }) // Stop waiting for its missing messages.
-      return this.#addKeyHolder(member)
-    }
-
-    // Some of our earlier messages may be waiting for a key, and the newcomer must not be able to
-    // read them. So `delivery` hears of the member first, and can withdraw those messages.
-    delivery.addMember(member)
-    this.#addKeyHolder(member)
-    this.#addVisible(member)
-  }
-
-  #addKeyHolder(member: KnownMember): void {
-    if (!isGuest(member) && !this.isKeyHolder(member)) {
-      this.#keyHolders.add(member)
-      this.#room.keys.onMemberChanged(member)
+    transport.addMember(member, standing === 'blocked')
+    if (standing === 'visible') {
+      this.#addVisible(member)
     }
   }
 
@@ -172,27 +138,19 @@ export class MemberTracker {
     this.#client.features?.membersChanged()
   }
 
-  onDeparted(member: KnownMember, departure: Departure): void {
-    const { name, hostTracker, keys, delivery } = this.#room
+  /** `atMs` is the edge's time of the departure, if the edge has reported it. */
+  onDeparted(member: KnownMember, departure: Departure, atMs = 0): void {
+    const { name, hostTracker, transport } = this.#room
+
     this.#client.features?.updateUnapproved(name, member)
     hostTracker.onMemberLeft(member)
-
-    // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,
-    // because it may still have the key from an earlier join as a full member.
-    const wasKeyHolder = this.#keyHolders.delete(member)
-    if (wasKeyHolder || isGuest(member)) {
-      keys.onMemberLeft(member, departure)
-    }
-
-    delivery.setBlocked(member, false) // It no longer counts as a blocked member of this room.
+    transport.removeMember(member, departure, atMs)
     this.#removeVisible(member, departure)
   }
 
   #removeVisible(member: KnownMember, departure: Departure): void {
     const room = this.#room
     const { connectionId } = member
-    room.delivery.removeMember(member, departure)
-
     if (room.members.isCurrent(connectionId)) {
       room.channels.endpointLeft(member)
       room.dispatch({ kind: 'departed', member: connectionId, isDeliberate: departure === 'left' })
@@ -210,31 +168,27 @@ export class MemberTracker {
 
   /** The member has lost or regained its socket. */
   onSocketChanged(member: KnownMember): void {
-    if (this.isKeyHolder(member)) {
+    if (!isGuest(member) && this.standingOf(member) !== 'excluded') {
       this.#room.hostTracker.onMemberChanged(member)
-      this.#room.keys.onMemberChanged(member)
     }
 
+    this.#room.transport.onListed(member)
     this.linkChanged(member.connectionId)
   }
 
-  /** Called when we may have gained or lost our last way to reach the member. */
+  /** Called when the way to a member has changed. */
   linkChanged(connectionId: string): void {
-    const { members } = this.#room
+    const { members, transport } = this.#room
     const entry = members.entryOf(connectionId)
+
     if (entry !== undefined) {
       const isReachable = members.isReachable(entry.member)
       this.#room.dispatch({ kind: 'reachChanged', member: connectionId, isReachable })
-      this.pathChanged(connectionId)
-    }
-  }
+      transport.reroute()
 
-  /**
-   * Called when the route to a member has changed. A member also loses its route just before it
-   * leaves, and that should not cause an `update` event, so we check only after a microtask.
-   */
-  pathChanged(connectionId: string): void {
-    queueMicrotask(() => this.#updateIfOutdated(connectionId))
+      // A member also loses its way just before it leaves, which should not cause an `update`.
+      queueMicrotask(() => this.#updateIfOutdated(connectionId))
+    }
   }
 
   #updateIfOutdated(connectionId: string): void {
@@ -246,7 +200,11 @@ export class MemberTracker {
   /** A member publishes its encrypted presence as its `metadata` at the edge. */
   #readPublishedPresence(member: KnownMember): void {
     if (member.metadata.length > 0 && this.#room.members.isCurrent(member.connectionId)) {
-      void this.#room.frames.openPresence(member)
+      void this.#room.transport.readPresence(member)
     }
   }
+}
+
+function isGuest({ credentials }: KnownMember): boolean {
+  return credentials.length === 0
 }

@@ -1,9 +1,8 @@
 // Lets only the messages of a room's members through to the application, and emits `missed` when
 // some are lost.
 //
-// A message passes the gate twice. `admit` holds it until its sender is known to be a member. When
-// message-receiver.ts has put it in order, `deliver` checks the sender again, and hands it to its
-// channel.
+// A message passes the gate twice (room-transport.ts): first to wait until the edge has listed its
+// sender, and when its turn has come, to wait for that sender's `join` event.
 
 import {
   isMessageOrRequest,
@@ -14,7 +13,7 @@ import type {
   MembershipInput,
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
@@ -73,10 +72,11 @@ export class MessageGate {
       return item.reject('unwanted')
     }
 
-    // An item on a link can overtake the edge's notice that its sender has joined. An item that
-    // came through the edge cannot, so if we do not know its sender, that sender has already left.
+    // An item on a link can overtake the edge's notice that its sender has joined. If we no
+    // longer know a sender that was listed, it has left.
     const senderState = this.#membership.stateOf(from.connectionId)
-    const mayBeJoining = senderState === undefined && !item.cameViaEdge
+    const isOfLaterStay = item.isOfLaterStay?.() ?? false
+    const mayBeJoining = (senderState === undefined && !item.wasListed) || isOfLaterStay
     if (mayBeJoining) {
       // The notice could also be missing because our socket has died, so we have it tested.
       room.connection.dispatch({ kind: 'mayBeDead' })
@@ -85,26 +85,33 @@ export class MessageGate {
     // An 'arriving' member is in the roster, but the application has not had its `join` event yet.
     const precedesJoinEvent = senderState === 'arriving' && item.waitsForJoinEvent
     if (mayBeJoining || precedesJoinEvent) {
-      const { connectionId } = from
-      return room.dispatch({ kind: 'hold', member: connectionId, message: item, bytes: item.size })
+      const held = { member: from.connectionId, message: item, bytes: item.size, isOfLaterStay }
+      return room.dispatch({ kind: 'hold', ...held })
     }
 
     const sender = this.#findSender(from)
     return sender === undefined ? item.reject('not-in-room') : item.proceed(sender)
   }
 
-  /** Hands a message whose turn has come to its channel. */
-  deliver(message: ReceivedMessage): void {
-    const { members, channels, hostTracker } = this.#room
-    const sender = this.#findSender(message.endpoint)
-    if (sender === undefined) {
-      return rejectAndCount(this.#client, message, 'not-in-room')
+  /** Hands a message whose turn has come to its channel, once its sender has had its `join`. */
+  deliverAfterJoin(message: ReceivedMessage): void {
+    const reject = (reason: Rejection) => {
+      rejectAndCount(this.#client, message, reason)
+
+      // The sender of a broadcast never learns of that, so we tell our own application.
+      if (reason === 'overloaded' && message.isBroadcast) {
+        this.reportGap()
+      }
     }
 
+    const { endpoint: from, size } = message
+    const proceed = () => this.#deliver(message, this.#findSender(from) as MemberEntry)
+    this.admit({ from, size, waitsForJoinEvent: true, wasListed: true, proceed, reject })
+  }
+
+  #deliver(message: ReceivedMessage, sender: MemberEntry): void {
+    const { members, channels, hostTracker } = this.#room
     const { member } = sender
-    if (!this.#room.isVisible(member)) {
-      return rejectAndCount(this.#client, message, 'unwanted')
-    }
 
     // A member without the right to send may still answer requests.
     if (lacks(member, DENIED.send) && isMessageOrRequest(message)) {
@@ -149,6 +156,14 @@ export class MessageGate {
   }
 
   // ---- lost messages ----------------------------------------------------------------------------
+
+  reportMissedAfterJoin(from: Endpoint): void {
+    const proceed = () => this.reportMissed(from.connectionId)
+
+    // A sender that we have forgotten can no longer be named.
+    const reject = (reason: Rejection) => reason !== 'unwanted' && this.reportGap()
+    this.admit({ from, size: 0, waitsForJoinEvent: true, wasListed: true, proceed, reject })
+  }
 
   /** Emits `missed` for messages from this member. */
   reportMissed(connectionId: string): void {

@@ -1,9 +1,7 @@
 // The connection to one room: its socket, and the machine that joins, reconnects and tracks the
 // members (protocol/core/room/client/machine.ts).
 //
-// The room's events go to one listener, unless a *filter* stands in between to hide some members. A
-// *hello* is our first handshake message. It travels with the join, so that members can answer it a
-// round trip sooner.
+// The room's events go to one listener, unless a *filter* stands in between to hide some members.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
@@ -13,21 +11,17 @@ import {
   type RoomEvent,
 } from '../../../protocol/core/room/client/machine.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
-import { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { Relay } from '../link/peer-link.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
-import type { RoomRelay } from '../link/relay.ts'
-import { RoomPath } from '../link/room-path.ts'
 
 /** Hides some members' events from the listener, such as those of members without the password. */
 export interface EventFilter {
   /** Receives every event, and calls the connection's `listener` with those that may pass. */
   onEvent(event: RoomEvent): void
-  /** Called before a link to a member carries a frame. The link waits while this is false. */
-  permitsLink?(connectionId: string): boolean
 }
 
 export interface RoomConnectionOptions {
@@ -49,7 +43,6 @@ export interface RoomConnectionOptions {
  */
 const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'relay',
-  'signal',
   'broadcast',
   'append',
   'setMetadata',
@@ -57,17 +50,10 @@ const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
 
 const roomPath = (room: string) => `v1/rooms/${encodeURIComponent(room)}`
 
-export class RoomConnection implements RoomRelay {
+export class RoomConnection {
   readonly name: string
   readonly network: string
   readonly machine: RoomClientMachine
-  /** Tracks the handshakes of all links that are relayed through this room. */
-  readonly load: HandshakeLoad
-  /**
-   * Our hello, if the edge has passed it on to the members, as it does in a small room. It is set
-   * only during the event `entered`. The links that start then use it instead of sending their own.
-   */
-  sentHello: Hello | undefined
   /** The connection id of the room's host, which host-tracker.ts sets for the links. */
   hostId?: string
   readonly listener: (event: RoomEvent) => void
@@ -75,12 +61,7 @@ export class RoomConnection implements RoomRelay {
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
   #filter: EventFilter | undefined
-  /** Our first handshake message. It is cleared once the links have had the chance to use it. */
-  #hello: Hello | undefined
-  /**
-   * Links send encrypted packets, called *records*, through this room's relay. These are the
-   * records whose encryption has not finished yet.
-   */
+  /** The frames for this room's relay that links are still sealing. */
   readonly #encrypting = new Set<Promise<unknown>>()
   #isBatchScheduled = false
 
@@ -111,7 +92,6 @@ export class RoomConnection implements RoomRelay {
       dropsLostMembers,
     })
 
-    this.load = new HandshakeLoad(this.machine.roster)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
   }
 
@@ -125,28 +105,30 @@ export class RoomConnection implements RoomRelay {
     this.#socket.setPath(`${roomPath(this.name)}?tag=${tag}`)
   }
 
-  permitsLink(connectionId: string): boolean {
-    return this.#filter?.permitsLink?.(connectionId) ?? true
-  }
+  /** Returns the way to a member through this room, for its link. */
+  createRelay(member: KnownMember): Relay & { readonly member: KnownMember } {
+    const to = member.connectionId
 
-  /** Returns undefined if the member cannot be reached through this room now. */
-  pathTo(connectionId: string): RoomPath | undefined {
-    const { address, roster } = this.machine
-    const member = roster.get(connectionId)
-    if (address === undefined || member === undefined || !this.machine.canReach(connectionId)) {
-      return undefined
+    return {
+      via: 'relay',
+      room: this.name,
+      member,
+      windowBytes: Number.POSITIVE_INFINITY,
+      isUp: () => this.machine.canReach(to),
+      send: (payload) => this.dispatch({ kind: 'relay', to, payload }),
+      holdBatchFor: (sealing) => this.#holdBatchFor(sealing),
+      onTrouble: (trouble) => {
+        // We may have lost our network, and then the socket is dead too.
+        if (trouble === 'silent') {
+          this.dispatch({ kind: 'mayBeDead' })
+        }
+
+        // The edge would take 30 seconds to notice a frozen member, which is too long for a host.
+        if (this.hostId === to) {
+          this.dispatch({ kind: 'probe', to })
+        }
+      },
     }
-
-    return new RoomPath(this, { address, session: this.#options.identity.session }, member)
-  }
-
-  /**
-   * Joins the room. Members of a small room receive our hello together with the join notification,
-   * and answer it at once.
-   */
-  async start(hello?: Promise<Hello | undefined>): Promise<void> {
-    this.#hello = await hello
-    this.dispatch({ kind: 'start' })
   }
 
   /** The most likely reason why the socket is not connected. */
@@ -167,18 +149,17 @@ export class RoomConnection implements RoomRelay {
     }
   }
 
-  /** Announces a record that a link is still encrypting, so that the next batch waits for it. */
-  holdBatchFor(record: Promise<unknown>): void {
-    const forget = () => this.#encrypting.delete(record)
-    this.#encrypting.add(record)
-    record.then(forget, forget) // The link handles a failure.
+  /** Makes the next batch wait for a frame that a link is still sealing. */
+  #holdBatchFor(sealing: Promise<unknown>): void {
+    const forget = () => this.#encrypting.delete(sealing)
+
+    this.#encrypting.add(sealing)
+    sealing.then(forget, forget) // The link handles a failure.
   }
 
   /**
-   * Waits for the records that are still being encrypted, and then sends them in one batch with the
-   * queued frames. Without the wait, each copy of a room-wide message would be sent separately,
-   * because their encryption finishes in different tasks. That would cost more, since Cloudflare
-   * bills the edge for each WebSocket message.
+   * Waits for the frames that are still being sealed, and then sends them in one batch with the
+   * queued ones. Each finishes in a task of its own, and Cloudflare bills each WebSocket message.
    */
   #scheduleBatch(): void {
     if (this.#isBatchScheduled) {
@@ -215,9 +196,7 @@ export class RoomConnection implements RoomRelay {
 
       case 'entered':
         this.#socket.onAccepted()
-        this.sentHello = effect.isHelloSent ? this.#hello : undefined
-        this.#emit(effect)
-        return this.#forgetHello()
+        return this.#emit(effect)
 
       case 'interrupted':
         this.#socket.onLost()
@@ -226,7 +205,6 @@ export class RoomConnection implements RoomRelay {
       case 'ended':
         this.#runner.stop()
         this.#socket.stop(effect.reason)
-        this.#forgetHello()
         return this.#emit(effect)
 
       default:
@@ -242,18 +220,9 @@ export class RoomConnection implements RoomRelay {
     }
   }
 
-  /** Erases the hello's secret. Each link that uses it has made its own copy. */
-  #forgetHello(): void {
-    this.#hello?.secret.seed.fill(0)
-    this.#hello = undefined
-    this.sentHello = undefined
-  }
-
   /** The request carries our join, and the pass with which the edge admits this client. */
   #open({ socket: socketId, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
-    // The machine leaves the join's hello empty. We have one only until we first enter the room.
-    const helloBytes = this.#hello?.m1 ?? join.hello
-    this.#socket.open(socketId, joinSubprotocols({ ...join, hello: helloBytes }, pass))
+    this.#socket.open(socketId, joinSubprotocols(join, pass))
     this.#options.onConnecting?.()
   }
 }

@@ -1,6 +1,6 @@
 // Everything that a room's channels need from their room, which is their `ChannelOwner`. Above all,
 // it chooses how a message travels: to our own listeners, unreliably, or in order through
-// message-delivery.ts. It also finds recipients, checks our right to send, and opens streams.
+// room-transport.ts. It also finds recipients, checks our right to send, and opens streams.
 //
 // A member is an *endpoint*, such as one browser tab, so a peer or a user can have several.
 
@@ -16,14 +16,14 @@ import { type ReceivedMessage, readMessage } from '../channels/messages.ts'
 import type { ChannelOwner, OwnerSendOptions } from '../channels/owner.ts'
 import { firstSuccess } from '../channels/recipients.ts'
 import type { ClientFeatures } from '../client-features.ts'
-import { rejectionError } from '../link/deliveries.ts'
+import { rejectionError } from '../link/errors.ts'
 import { createHandling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tracer } from '../tracer.ts'
 import type { ClientServices } from './client-services.ts'
 import { namesTab, requireRecipients } from './find-recipients.ts'
 import type { MemberList } from './member-list.ts'
-import type { MessageDelivery } from './message-delivery.ts'
+import type { RoomTransport } from './room-transport.ts'
 import type { OwnMember } from './own-member.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { sendDatagram, setSendDeadline, type TimedOptions } from './sending.ts'
@@ -45,7 +45,7 @@ export interface SendingView {
   readonly self: OwnMember
   readonly members: MemberList
   readonly channels: Channels<RoomPeer<Fields>>
-  readonly delivery: MessageDelivery
+  readonly transport: RoomTransport
   /** Emits the application's `missed` event. */
   readonly gate: { reportMissed(connectionId: string): void }
   /** Sends to everyone without acknowledgements, as often as the room's rate limit allows. */
@@ -96,7 +96,7 @@ export class RoomSender implements ChannelOwner {
     options: OwnerSendOptions & TimedOptions,
     recipient?: KnownMember,
   ): Promise<Via> {
-    const { delivery, members, self } = this.#view
+    const { transport, members, self } = this.#view
     const recipients = recipient === undefined ? members.current : [recipient]
     const { bytes, confirm } = self.attachPresence(
       message,
@@ -104,10 +104,14 @@ export class RoomSender implements ChannelOwner {
       options.priority ?? 'normal',
     )
 
-    const sending =
-      recipient !== undefined && options.isUnordered
-        ? delivery.sendUnordered(bytes, options, recipient.connectionId)
-        : delivery.send(bytes, options, recipient?.connectionId)
+    let sending: Promise<Via>
+    if (recipient === undefined) {
+      sending = transport.broadcast(bytes, options)
+    } else if (options.isUnordered) {
+      sending = transport.sendUnordered(recipient, bytes, options)
+    } else {
+      sending = transport.sendTo(recipient, bytes, options)
+    }
 
     const via = await sending
     confirm()
@@ -151,13 +155,13 @@ export class RoomSender implements ChannelOwner {
     if (to === undefined) {
       this.#view.broadcast(bytes)
     } else {
-      for (const { connectionId } of endpoints) {
-        sendDatagram(links, connectionId, bytes)
+      for (const endpoint of endpoints) {
+        sendDatagram(links, endpoint, bytes)
       }
     }
 
     const [first] = endpoints
-    const firstLink = first && links.all.get(first.connectionId)
+    const firstLink = first && links.findByEndpoint(first)
     return firstLink?.via ?? 'relay'
   }
 
@@ -201,10 +205,10 @@ export class RoomSender implements ChannelOwner {
   }
 
   /** Called when a channel has dropped a message, because too many were waiting for a listener. */
-  onOverflow({ endpoint, position }: ReceivedMessage): void {
+  onOverflow({ endpoint, isBroadcast }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
-    if (position?.kind === 'roomWide') {
+    if (isBroadcast) {
       this.#view.gate.reportMissed(endpoint.connectionId)
     }
   }

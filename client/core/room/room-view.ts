@@ -22,19 +22,15 @@ import type { IncomingItem } from '../channels/admit-content.ts'
 import { Channels } from '../channels/channels.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import type { UpdateCounter } from './client-services.ts'
-import type { DeferredKeySession } from './deferred-key-session.ts'
-import { getFormerRooms, type RejoinState } from './former-rooms.ts'
 import { HostTracker } from './host-tracker.ts'
 import { type MemberEntry, MemberList } from './member-list.ts'
 import { MemberTracker } from './member-tracker.ts'
-import { MessageDelivery } from './message-delivery.ts'
 import { MessageGate } from './message-gate.ts'
-import { MessageReceiver } from './message-receiver.ts'
 import { OwnMember } from './own-member.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { type HandleClient, ROOM_EVENTS } from './room-handle.ts'
 import { RoomSender, type SenderServices } from './room-sender.ts'
-import { SealedFrames } from './sealed-frames.ts'
+import { RoomTransport } from './room-transport.ts'
 import { sendDatagram } from './sending.ts'
 
 export interface ViewServices extends HandleClient, SenderServices, UpdateCounter {}
@@ -56,16 +52,11 @@ export class RoomView implements ApplicationView {
   readonly tracker: MemberTracker
   readonly hostTracker: HostTracker
 
-  // Messages go out through `sender` and `delivery`, and come in through `receiver` and `gate`.
+  // Messages go out through `sender` and `transport`, and come in through `transport` and `gate`.
   readonly channels: Channels<RoomPeer<Fields>>
   readonly sender: RoomSender
-  readonly delivery: MessageDelivery
-  readonly receiver: MessageReceiver
+  readonly transport: RoomTransport
   readonly gate: MessageGate
-
-  // What goes to everyone through the edge is encrypted with the room's key.
-  readonly frames: SealedFrames
-  readonly keys: DeferredKeySession
 
   /** The state as the parts see it. The application sees `shared.state`, which changes last. */
   state: HandleState = 'connecting'
@@ -83,10 +74,8 @@ export class RoomView implements ApplicationView {
    * it sends our presence, so several changes in a row result in one message.
    */
   readonly #scheduleEndOfTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  /** What a later join of this room continues from. The client keeps it after we close. */
-  readonly #rejoinState: RejoinState
-
-  constructor(activeRoom: ActiveRoom, client: ViewServices, presence: Fields) {
+  /** `stay` tells this join from the client's others. */
+  constructor(activeRoom: ActiveRoom, client: ViewServices, presence: Fields, stay: number) {
     const { name, connection } = activeRoom
     const { identity } = client.parts
     this.name = name
@@ -103,22 +92,10 @@ export class RoomView implements ApplicationView {
       presenceOf: (connectionId) => this.#presenceOf(connectionId),
     })
 
-    this.frames = new SealedFrames(activeRoom, client, {
-      isKeyHolder: (member) => this.tracker.isKeyHolder(member),
-      onOpened: (from, frame) => this.receiver.receiveFrame(from, frame),
-      onUnreadable: (from, label, isForUs) => this.receiver.skipUnreadable(from, label, isForUs),
-      onGap: () => this.receiver.onLogGap(),
-      onAppended: (attemptId) => this.delivery.onAppended(attemptId),
-      resealPresence: () => this.dispatch({ kind: 'resealPresence' }),
-    })
-    this.keys = this.frames.keys
-
-    this.#rejoinState = getFormerRooms(client).takeOrCreate(name, identity.connectionId)
     this.sender = new RoomSender(this, client)
     this.channels = new Channels(this.sender)
-    this.delivery = new MessageDelivery(connection, this.frames, client, this.#rejoinState.handover)
     this.gate = new MessageGate(this, client, this.#machine)
-    this.receiver = new MessageReceiver(this.gate, client, this.#rejoinState.inbox, name)
+    this.transport = new RoomTransport(this, client, stay)
 
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.self.changePresence(presence)
@@ -148,26 +125,30 @@ export class RoomView implements ApplicationView {
       case 'arrived':
         return this.tracker.onArrived(event.member)
       case 'departed':
-        return this.tracker.onDeparted(event.member, event.departure)
-      case 'returned':
+        return this.tracker.onDeparted(event.member, event.departure, event.atMs)
+      case 'revoked':
+        return this.transport.onRevoked(event.atMs)
+
       case 'reachChanged':
         return this.tracker.onSocketChanged(event.member)
       case 'entryChanged':
         return this.tracker.onEntryChanged(event.member)
       case 'received':
         return this.#onReceived(event)
-      case 'logResumed':
-        return this.frames.onLogResumed(event.resumption)
-      case 'logEntry':
-        return this.frames.onLogEntry(event.entry)
+      case 'gap':
+        return this.gate.reportGap()
+
+      case 'appended':
+        return this.transport.onAppended(event.number)
+
       case 'rateLimited':
-        return this.delivery.resend()
+        return this.transport.setOnline(true)
     }
   }
 
   #onReceived({ frameKind, member, payload }: RoomEventOf<'received'>): void {
-    if (frameKind === 'broadcast') {
-      void this.frames.openBroadcast(member, payload)
+    if (frameKind !== 'relay') {
+      this.transport.receiveFromEdge(member, payload)
     }
 
     // `join()` waits longer for the presence of a member that is busy setting up its link to us.
@@ -204,22 +185,18 @@ export class RoomView implements ApplicationView {
 
   #onConnected(): void {
     this.hostTracker.onSelfEntered()
-    this.frames.onSelfEntered()
+    this.transport.setOnline(true)
     this.dispatch({ kind: 'entered' })
 
     // End the turn now, so that our presence is sent before the messages that have been waiting.
     this.#runner.dispatch({ kind: 'endOfTurn' })
-    this.delivery.setOnline(true)
-    this.receiver.setOnline(true)
   }
 
   #onSocketLost(): void {
     this.hostTracker.onSocketLost()
     this.#resign()
-    this.keys.onSocketLost()
     this.dispatch({ kind: 'interrupted' })
-    this.delivery.setOnline(false)
-    this.receiver.setOnline(false)
+    this.transport.setOnline(false)
   }
 
   // ---- the room's host --------------------------------------------------------------------------
@@ -235,8 +212,8 @@ export class RoomView implements ApplicationView {
 
     for (const member of this.members.current) {
       if (this.members.isReachable(member)) {
-        this.delivery
-          .sendUnordered(bytes, { priority: 'critical' }, member.connectionId)
+        this.transport
+          .sendUnordered(member, bytes, { priority: 'critical' })
           .catch(() => this.#client.dropped('resignation-unsent'))
       }
     }
@@ -284,7 +261,7 @@ export class RoomView implements ApplicationView {
     const { presenceVersion: version, presence } = this.self
     const bytes = encodeMessage(this.name, { kind: 'presence', version, presence })
     if (as === 'datagram') {
-      return sendDatagram(this.#client.links, connectionId, bytes)
+      return sendDatagram(this.#client.links, entry.member, bytes)
     }
 
     const settle = (isDelivered: boolean) => {
@@ -293,7 +270,7 @@ export class RoomView implements ApplicationView {
       }
     }
 
-    this.delivery.sendUnordered(bytes, { priority: 'critical' }, connectionId).then(
+    this.transport.sendUnordered(entry.member, bytes, { priority: 'critical' }).then(
       () => settle(true),
       () => settle(false),
     )
@@ -317,16 +294,14 @@ export class RoomView implements ApplicationView {
       case 'reject':
         return effect.message.reject(effect.reason)
       case 'publishPresence':
-        void this.frames.publishPresence(this.self.presenceVersion, this.self.presence)
-        return
+        return this.transport.publishPresence(this.self.presenceVersion, this.self.presence)
       case 'sendDatagrams':
-        for (const { connectionId } of this.members.current) {
-          sendDatagram(this.#client.links, connectionId, effect.data)
+        for (const member of this.members.current) {
+          sendDatagram(this.#client.links, member, effect.data)
         }
         return
       case 'sendUnreliableFrame':
-        void this.frames.sendUnreliable(effect.data)
-        return
+        return this.transport.sendUnreliable(effect.data)
       case 'dropUnreliable':
         return this.#client.dropped('rate-limited')
       default:
@@ -355,26 +330,19 @@ export class RoomView implements ApplicationView {
 
       case 'linkDrained':
         // The member has departed, and nothing more will arrive over its link.
-        return this.#afterLastFrames(entry, () =>
-          this.receiver.forget(entry.member, { isBlocked: !this.isVisible(entry.member) }),
-        )
+        return this.transport.afterLastFrames(entry.member, () => {})
 
       case 'forgotten':
         // This is the machine's last effect for the member.
-        return this.#afterLastFrames(entry, () => this.members.delete(connectionId))
+        return this.transport.afterLastFrames(entry.member, () => {
+          if (this.#isLatestEntry(entry)) {
+            this.members.delete(connectionId)
+          }
+        })
 
       case 'sendPresence':
         return this.#sendPresence(entry, effect.as)
     }
-  }
-
-  /** Calls `next` when a departed member's last frames have been decrypted, unless it is back. */
-  #afterLastFrames(entry: MemberEntry, next: () => void): void {
-    this.frames.afterFrames(entry.member.connectionId, () => {
-      if (this.#isLatestEntry(entry)) {
-        next()
-      }
-    })
   }
 
   /** False once the entry has been deleted, or replaced because its member has joined again. */
@@ -397,7 +365,7 @@ export class RoomView implements ApplicationView {
     }
 
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.activeRoom.leave(Promise.all([this.delivery.flush(), sending]))
+    const leaving = this.activeRoom.leave(Promise.all([this.transport.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }
@@ -407,11 +375,7 @@ export class RoomView implements ApplicationView {
     this.members.clear()
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
-    this.receiver.close()
-
-    this.#rejoinState.handover = this.delivery.handOver()
-    getFormerRooms(this.#client).store(this.name, this.#rejoinState)
-
+    this.transport.stopReceiving()
     this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()
@@ -420,11 +384,6 @@ export class RoomView implements ApplicationView {
   /** Called by `activeRoom` when the socket has closed for good, so nothing more can be sent. */
   onSocketEnded(error: WaypostError): void {
     // If a failure has made us leave, `error` says only that we have left.
-    this.delivery.end(this.shared.error ?? error)
-    this.keys.close()
-
-    // More messages may have been confirmed since `#onClosed`, and our next join must not repeat
-    // them. We update the stored object in place, because a later join may have stored its own.
-    this.#rejoinState.handover = this.delivery.handOver()
+    this.transport.end(this.shared.error ?? error)
   }
 }

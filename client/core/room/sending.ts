@@ -3,15 +3,16 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { setDeadline } from '../base/deadline.ts'
-import { sendAbortedError } from '../link/deliveries.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import { sendAbortedError } from '../link/errors.ts'
 import type { Links } from '../link/links.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 export type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
 
-export function sendDatagram(links: Links, connectionId: string, bytes: Uint8Array): void {
-  const link = links.all.get(connectionId)
+export function sendDatagram(links: Links, to: Endpoint, bytes: Uint8Array): void {
+  const link = links.findByEndpoint(to)
   link?.connect()
   link?.sendDatagram(bytes)
 }

@@ -55,7 +55,7 @@ export class RemoteEndpoint implements RemoteWatcher {
 
   /** Returns the endpoint's latest link. After a long absence, it comes back with a new one. */
   #refreshLink(): PeerLink {
-    this.#link = this.#links.all.get(this.#link.connectionId) ?? this.#link
+    this.#link = this.#links.findByEndpoint(this.#link) ?? this.#link
     return this.#link
   }
 }

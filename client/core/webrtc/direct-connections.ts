@@ -9,7 +9,6 @@
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../base/clock.ts'
 import type { Failures } from '../base/failures.ts'
 import type { TurnStatus } from '../base/status-report.ts'
 import { type AttemptReporter, createAttemptReporter } from './attempt-reports.ts'
@@ -58,7 +57,6 @@ export class DirectConnections {
   readonly #network: LocalNetwork
   readonly #reportAttempt: AttemptReporter
   readonly #browserConnector = browserConnector()
-  readonly #negotiations = new WeakMap<ConnectableLink, Negotiation>()
 
   constructor(options: DirectOptions, links: LinkTable, client: FeatureSource) {
     const { edges, failures } = options
@@ -92,7 +90,7 @@ export class DirectConnections {
    * same time.
    */
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
-    const negotiation = new Negotiation(link, {
+    return new Negotiation(link, {
       polite,
       servers: this.#servers,
       network: this.#network,
@@ -100,24 +98,12 @@ export class DirectConnections {
       reportAttempt: this.#reportAttempt,
       onFailure: this.#options.failures.reporter('using WebRTC'),
       declineReason: () => this.#declineReason(link),
-      isHeld: () => this.#links.isHeld(link),
       beforeConnecting: () => {
         if (this.#isAtLimit(link)) {
           this.#findReplaceable(link)?.closeDirect()
         }
       },
     })
-
-    this.#negotiations.set(link, negotiation)
-    return negotiation
-  }
-
-  /**
-   * When something last arrived on the link's direct connection. Nothing is expected on an idle
-   * one, so that counts as having received something just now.
-   */
-  receivedAtMs(link: ConnectableLink): number | undefined {
-    return this.#negotiations.get(link)?.monitor.receivedAtMs(nowMs())
   }
 
   /**

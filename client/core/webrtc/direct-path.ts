@@ -1,11 +1,9 @@
 // The interface between a link's negotiation and the connections that it creates. Browsers use
 // WebRTC, and a feature can supply other transports.
 //
-// The *ends* of a connection identify its two sides. For WebRTC, they are the DTLS fingerprints. A
-// *round* is one offer with its answer, and an ICE restart begins another.
+// A *round* is one offer with its answer, and an ICE restart begins another.
 
-import type { PathChannel } from '../../../protocol/core/link/machine.ts'
-import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
+import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Endpoint } from '../base/endpoint.ts'
@@ -22,7 +20,7 @@ export const DATA_CHANNELS = {
   bulk: { negotiated: true, id: 1, ordered: true },
   /** Carries unreliable messages. */
   datagram: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
-} as const satisfies Record<PathChannel, RTCDataChannelInit>
+} as const satisfies Record<CarrierChannel, RTCDataChannelInit>
 
 /**
  * One connection, from its offer until it is closed. Its methods perform the effects of the
@@ -30,16 +28,12 @@ export const DATA_CHANNELS = {
  */
 export interface DirectPath {
   readonly usesTurn: boolean
-  /** Returns undefined unless the descriptions identify both ends unambiguously. */
-  readEnds(): Ends | undefined
   makeOffer(round: number, restart: boolean): void
   acceptOffer(round: number, sdp: string): void
   acceptAnswer(sdp: string): void
   addCandidates(candidates: readonly string[]): void
   /** Sends encrypted bytes to the peer, and takes ownership of them. */
-  send(channel: PathChannel, bytes: Uint8Array): void
-  /** Reports the connection to the machine as lost. The machine then calls `close`, and retries. */
-  giveUp(): void
+  send(channel: CarrierChannel, bytes: Uint8Array): void
   /** Releases the connection. It reports nothing to its host afterwards. */
   close(): void
 }
@@ -57,12 +51,7 @@ export interface DirectPathHost {
    */
   tryToSkip(): boolean
 
-  /**
-   * Called whenever an offer and its answer have been applied. A connection that learns its ends
-   * only when it opens does not call this.
-   */
-  onNegotiated(): void
-  onMessage(channel: PathChannel, bytes: Uint8Array): void
+  onMessage(frame: Uint8Array): void
   /** Called when the connection turns out to use either peer's TURN server. */
   onTurnUsed(): void
   /** Records an error of the platform for `status()`. It does not end the connection. */

@@ -9,16 +9,14 @@
 // Such a description is a *profile*. If the two profiles show that an attempt to connect is likely
 // to fail, the peers *skip* it.
 
-import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
-import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
-import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { Carrier } from '../link/secure-carriers.ts'
 import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type {
   NegotiationConfig,
   NegotiationEffect,
   NegotiationInput,
 } from '../../../protocol/core/webrtc/negotiation/types.ts'
-import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
 import type { FrameOf } from '../../../protocol/core/wire/frames.ts'
 import { encodeSignal, tryDecodeSignal } from '../../../protocol/core/wire/signal-frames.ts'
@@ -26,32 +24,31 @@ import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus } from '../base/status-report.ts'
-import { type BindingLink, BoundPath } from './bound-path.ts'
 import type { Connector, DirectPath } from './direct-path.ts'
 import { ProfileExchange, type ProfileOptions } from './profile-exchange.ts'
 
-export interface NegotiationLink extends Endpoint, BindingLink {
+export interface NegotiationLink extends Endpoint {
   /** True if the application uses the link, and false if only Waypost's own features do. */
   readonly isVisible: boolean
-  readonly settings: LinkSettings
   /** True if a signal can reach the peer now. */
   readonly canSignal: boolean
-  /** Makes the link send whatever is due, such as a ping. */
-  wake(): void
+  sendSignal(signal: Uint8Array): void
+  /** Sets the carrier of a connection that has opened, or removes it. */
+  setDirect(carrier: Carrier | undefined): void
+  receive(carrier: Carrier, frame: Uint8Array): void
+  /** Has the carrier tested, because it may have broken. */
+  doubtDirect(): void
+  dropped(reason: DropReason): void
 }
 
 interface NegotiationOptions extends ProfileOptions, Pick<NegotiationConfig, 'declineReason'> {
   readonly connector: Connector
-  /** Returns true while a feature needs the link, which is then watched closely even when idle. */
-  readonly isHeld: () => boolean
   /** Called before a connection is created, so that another one can make way for it. */
   readonly beforeConnecting: () => void
   readonly onFailure: (error: unknown) => void
 }
 
 export class Negotiation {
-  /** Tells the link whether the connection works, and whether to prefer it to the relay. */
-  readonly monitor: PathMonitor
   readonly #link: NegotiationLink
   readonly #options: NegotiationOptions
   readonly #machine: NegotiationMachine
@@ -59,16 +56,14 @@ export class Negotiation {
   /** Decides whether to skip an attempt and which TURN server to use, and reports the outcome. */
   readonly #profiles: ProfileExchange
   #connection: DirectPath | undefined
-  /**
-   * Agrees with the peer on keys for `#connection`, which are derived from the link's own keys. It
-   * then passes the link's data through the connection.
-   */
-  #boundPath: BoundPath | undefined
+  readonly #carrier: Carrier = {
+    via: 'direct',
+    send: (frame, channel) => this.#connection?.send(channel, frame),
+  }
 
   constructor(link: NegotiationLink, options: NegotiationOptions) {
     this.#link = link
     this.#options = options
-    this.monitor = new PathMonitor(() => this.#getCentsPerGb(), link.settings, options)
 
     const canSignal = () => link.canSignal
     this.#machine = new NegotiationMachine({ ...options, canSignal, random: Math.random })
@@ -104,7 +99,6 @@ export class Negotiation {
       return {
         state: 'open',
         ...(this.#connection?.usesTurn && { turnServer: this.#profiles.turnServer ?? 'any' }),
-        ...(this.monitor.isRelayBetter && { reason: 'relay-better' }),
       }
     }
 
@@ -118,19 +112,9 @@ export class Negotiation {
     return this.#connection !== undefined
   }
 
-  /**
-   * Called when the link has got its keys. The peer may already have asked to derive the
-   * connection's keys from them, and `#boundPath` can now answer.
-   */
-  onSecured(): void {
-    this.#boundPath?.dispatch({ kind: 'wake' })
-  }
-
   /** Receives a signal from the peer. */
   receiveSignal(payload: Uint8Array): void {
-    if (isBindingMessage(payload)) {
-      this.#boundPath?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
-    } else if (payload[0] === PROFILE_SIGNAL) {
+    if (payload[0] === PROFILE_SIGNAL) {
       this.#receiveProfile(payload)
     } else {
       this.#receiveNegotiationFrame(payload)
@@ -199,8 +183,7 @@ export class Negotiation {
     // After these events the connection may no longer work. An idle connection is rarely pinged,
     // so we return to frequent pings, and have the link send one if it is due.
     if (input.kind === 'networkChanged' || input.kind === 'iceState') {
-      this.monitor.watchClosely(nowMs())
-      this.#link.wake()
+      this.#link.doubtDirect()
     }
   }
 
@@ -229,8 +212,7 @@ export class Negotiation {
         return connection?.addCandidates(effect.candidates)
 
       case 'destroy':
-        this.#boundPath?.close()
-        this.#boundPath = undefined
+        this.#link.setDirect(undefined)
         connection?.close()
         this.#connection = undefined
         return
@@ -249,8 +231,7 @@ export class Negotiation {
       case 'opened':
         this.#profiles.endAttempt('opened')
 
-        // The keys are bound to the connection's *ends*, which are its two DTLS fingerprints.
-        return this.#boundPath?.dispatch({ kind: 'opened', ends: connection?.readEnds() })
+        return this.#link.setDirect(this.#carrier)
 
       case 'failed':
         // The machine itself tries again later. We record the failure for the statistics only if
@@ -262,19 +243,6 @@ export class Negotiation {
 
       case 'drop':
         return this.#link.dropped(effect.reason)
-    }
-  }
-
-  /**
-   * Returns the price of using the connection, and of relaying through a room instead. The latter
-   * is ruled out for links that only features use, so that they cause no costs at the edge.
-   */
-  #getCentsPerGb() {
-    const { centsMax, turnCents } = this.#options.servers.prices
-    const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
-    return {
-      direct: this.#connection?.usesTurn ? turnCents : 0,
-      relay: mayRelay ? RELAY_CENTS : Number.POSITIVE_INFINITY,
     }
   }
 
@@ -302,14 +270,11 @@ export class Negotiation {
         dispatch: (input) => this.dispatch(input),
         getTurnServer: () => this.#profiles.turnServer,
         tryToSkip: () => this.#profiles.tryToSkip(),
-        onNegotiated: () =>
-          this.#boundPath?.dispatch({ kind: 'negotiated', ends: this.#connection?.readEnds() }),
-        onMessage: (channel, bytes) => this.#boundPath?.receive(channel, bytes),
+        onMessage: (frame) => this.#link.receive(this.#carrier, frame),
         onTurnUsed: () => this.#profiles.startTurnChoice(),
         onFailure,
       })
 
-      this.#boundPath = new BoundPath(this.#link, this.#connection)
     } catch (error) {
       // A browser refuses if the page has too many connections, or if an ICE server is invalid.
       onFailure(error)

@@ -6,9 +6,7 @@
 // the reliable session with the peer, which resends whatever this connection loses.
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import type { PathChannel } from '../../../protocol/core/link/machine.ts'
-import { parseFingerprint } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
-import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
+import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
 import {
   CHANNEL_HIGH_BYTES,
   CHANNEL_LOW_BYTES,
@@ -25,7 +23,7 @@ import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
 import { SpareConnection } from './spare-connection.ts'
 
-const CHANNEL_NAMES = Object.keys(DATA_CHANNELS) as PathChannel[]
+const CHANNEL_NAMES = Object.keys(DATA_CHANNELS) as CarrierChannel[]
 
 export function browserConnector(): Connector {
   const spare = new SpareConnection()
@@ -45,11 +43,11 @@ class WebRtcPath implements DirectPath {
   readonly #host: DirectPathHost
   readonly #servers: IceServers
   readonly #stopRenewingCredentials: () => void
-  readonly #channels: Record<PathChannel, RTCDataChannel>
+  readonly #channels: Record<CarrierChannel, RTCDataChannel>
   /**
    * Records that wait for a channel's buffer to drain. The link's window limits their total size.
    */
-  readonly #waiting: Record<PathChannel, Uint8Array[]> = { control: [], bulk: [], datagram: [] }
+  readonly #waiting: Record<CarrierChannel, Uint8Array[]> = { control: [], bulk: [], datagram: [] }
   readonly #steps = new SerialQueue()
   #isClosed = false
 
@@ -88,23 +86,6 @@ class WebRtcPath implements DirectPath {
     }
   }
 
-  /**
-   * Returns the DTLS fingerprints of both ends. Each description must have exactly one, because the
-   * session keys must be bound to one certificate on each end.
-   */
-  readEnds(): Ends | undefined {
-    const { localDescription, remoteDescription } = this.#peerConnection
-    const ours = parseFingerprint(localDescription?.sdp ?? '')
-    const theirs = parseFingerprint(remoteDescription?.sdp ?? '')
-
-    return ours && theirs && { ours, theirs }
-  }
-
-  /** The link cannot use this connection. The machine treats it as lost, and calls `close`. */
-  giveUp(): void {
-    this.#dispatch({ kind: 'channelsClosed', connection: this.#id })
-  }
-
   makeOffer(round: number, restart: boolean): void {
     this.#enqueue(async () => {
       await this.#awaitAndApplyIceServers()
@@ -136,14 +117,12 @@ class WebRtcPath implements DirectPath {
       const answer = await this.#peerConnection.createAnswer()
       await this.#peerConnection.setLocalDescription(answer)
       this.#reportDescription('answer', round)
-      this.#reportNegotiated()
     })
   }
 
   acceptAnswer(sdp: string): void {
     this.#enqueue(async () => {
       await this.#peerConnection.setRemoteDescription({ type: 'answer', sdp })
-      this.#reportNegotiated()
     })
   }
 
@@ -164,7 +143,7 @@ class WebRtcPath implements DirectPath {
    * the record, and `datagram` drops it. A send can precede the opening because the channels open
    * one by one, and we may be replying to a record that has arrived on the first.
    */
-  send(name: PathChannel, bytes: Uint8Array): void {
+  send(name: CarrierChannel, bytes: Uint8Array): void {
     const channel = this.#channels[name]
     const waiting = this.#waiting[name]
     const isReady = channel.readyState === 'open' && channel.bufferedAmount <= CHANNEL_HIGH_BYTES
@@ -218,7 +197,7 @@ class WebRtcPath implements DirectPath {
     })
   }
 
-  #createChannel(name: PathChannel): RTCDataChannel {
+  #createChannel(name: CarrierChannel): RTCDataChannel {
     const channel = this.#peerConnection.createDataChannel(name, DATA_CHANNELS[name])
     channel.binaryType = 'arraybuffer'
     channel.bufferedAmountLowThreshold = CHANNEL_LOW_BYTES
@@ -233,7 +212,7 @@ class WebRtcPath implements DirectPath {
     channel.onbufferedamountlow = () => this.#drain(name)
     channel.onmessage = ({ data }: MessageEvent<unknown>) => {
       if (!this.#isClosed && data instanceof ArrayBuffer) {
-        this.#host.onMessage(name, new Uint8Array(data))
+        this.#host.onMessage(new Uint8Array(data))
       }
     }
 
@@ -241,7 +220,7 @@ class WebRtcPath implements DirectPath {
   }
 
   /** Sends waiting records until the channel's buffer is full again. */
-  #drain(name: PathChannel): void {
+  #drain(name: CarrierChannel): void {
     const channel = this.#channels[name]
     const waiting = this.#waiting[name]
     let sent = 0
@@ -270,12 +249,6 @@ class WebRtcPath implements DirectPath {
         round,
         sdp: withLowHostPriority(sdp),
       })
-    }
-  }
-
-  #reportNegotiated(): void {
-    if (!this.#isClosed) {
-      this.#host.onNegotiated()
     }
   }
 

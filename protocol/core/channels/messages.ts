@@ -7,10 +7,10 @@
 // 3. the room's name;
 // 4. the body, whose first value shows which kind of message it is.
 
-import { unlessMalformed } from '../base/basic-codecs.ts'
+import { encode, tryDecode, unlessMalformed } from '../base/basic-codecs.ts'
 import { concat } from '../base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../base/cbor.ts'
-import { type Position, readPosition } from '../room/delivery/messages.ts'
+import { POSITION, type Position } from '../room/delivery/frames.ts'
 
 /** Maximum length of a channel's name. Every message carries that name. */
 export const CHANNEL_NAME_LENGTH_MAX = 128
@@ -72,7 +72,7 @@ export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate | Res
 export interface MessageHeader {
   /** The room's name, or '' for the client's own channels. */
   readonly room: string
-  /** The message's position in its sender's order. Only reliable messages in a room have one. */
+  /** The message's position in its sender's order. Only reliable messages to one member have one. */
   readonly position?: Position | undefined
   /** The sender's presence at the time of sending, unless the receiver is known to have it. */
   readonly senderPresence?: PresenceUpdate | undefined
@@ -88,6 +88,11 @@ export function isMessageOrRequest<Message extends MessageBody>(
 export function encodeMessage(room: string, body: MessageBody): Uint8Array {
   const nameInErrors = body.kind === 'request' ? 'message' : body.kind
   return encodeCbor([room, ...toWireValues(body)], nameInErrors)
+}
+
+/** Prefixes an encoded message, with or without presence, with its position. */
+export function withPosition(position: Position, message: Uint8Array): Uint8Array {
+  return concat([encodeCbor([encode(POSITION, position)], 'position'), message])
 }
 
 /** Prefixes an encoded message with its sender's presence. */
@@ -131,7 +136,8 @@ export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) 
   const decoded = unlessMalformed(() => decodeCbor(bytes)) ?? []
 
   // The position is optional, and comes first.
-  const position = readPosition(decoded[0])
+  const [first] = decoded
+  const position = first instanceof Uint8Array ? tryDecode(POSITION, first) : undefined
   const afterPosition = position === undefined ? decoded : decoded.slice(1)
 
   // The sender's presence is optional too, and takes two values.

@@ -115,7 +115,8 @@ export type RosterMember = t.Infer<typeof rosterMember>
 export type Mark = t.Infer<typeof mark>
 
 export function encode(frame: ClientFrame): Uint8Array<ArrayBuffer> {
-  return t.encode(FRAMES, frame)
+  // Most bytes are in payloads, for which the buffer should not have to grow.
+  return t.encode(FRAMES, frame, 'payload' in frame ? frame.payload.length + 16 : undefined)
 }
 
 /** Byte fields are views of the input. Returns undefined if the frame is malformed. */

@@ -47,11 +47,13 @@ export class EdgeClock {
    * correction, it stands still until the estimate catches up.
    */
   read(nowMs: number): number {
-    const bestOffsetMs = Math.max(...this.#offsetsMs)
-    const oneWayMs = (this.#roundTripMs ?? 0) / 2
-    const estimateMs = nowMs + bestOffsetMs + oneWayMs
-
-    this.#latestMs = Math.max(this.#latestMs, estimateMs)
+    this.#latestMs = Math.max(this.#latestMs, this.estimate(nowMs))
     return this.#latestMs
+  }
+
+  /** Converts a reading of our own clock. */
+  estimate(ownMs: number): number {
+    const oneWayMs = (this.#roundTripMs ?? 0) / 2
+    return ownMs + Math.max(...this.#offsetsMs) + oneWayMs
   }
 }

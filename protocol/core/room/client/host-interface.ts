@@ -2,14 +2,13 @@
 //
 // The *host* is the code that runs the machine (client/core/room/room-connection.ts). It owns the
 // WebSockets, and identifies each one by a number. Members are identified by their connection ids.
-// The room's *log* is its numbered sequence of joins, leaves and reliable frames, and its *roster*
-// is the list of its members. A *pass* is the ticket with which a client opens sockets at the edge.
+// A *pass* is the ticket with which a client opens sockets at the edge.
 
+import type { DropReason } from '../../base/drops.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import type { SocketEffect, SocketEnd, SocketInput } from '../../reconnecting-socket/types.ts'
-import type { JoinFrame } from '../../wire/frames.ts'
-import type { LogEvent } from './log-reader.ts'
-import type { KnownMember } from './roster.ts'
+import type { JoinFrame, Mark } from '../../wire/frames.ts'
+import type { RosterEvent } from './roster.ts'
 
 export interface RoomClientConfig {
   /** Our peer id. */
@@ -38,41 +37,22 @@ export interface RoomClientConfig {
   readonly dropsLostMembers?: boolean
 }
 
-/**
- * What a member can send through the room without the log. `relay` carries a link's encrypted
- * traffic, `signal` its WebRTC negotiation, and `broadcast` an unreliable message to everyone.
- */
-type MemberFrameKind = 'relay' | 'signal' | 'broadcast'
-
 export type RoomClientInput =
   | SocketInput
-  | {
-      readonly kind: 'socketMessage'
-      readonly socket: number
-      readonly bytes: Uint8Array
-      /**
-       * When the message really arrived, if it has waited in a buffer since. Without this, the wait
-       * would distort our estimate of the room's clock.
-       */
-      readonly receivedAtMs?: number | undefined
-    }
-  /**
-   * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the
-   * frame header into it, so the caller must leave `PAYLOAD_AT` (frame-registry.ts) free bytes in
-   * front of the payload.
-   */
+  | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
+  /** Relays a link's frame to a member. */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
-  /** Like `relay`, for setting up a direct connection. It overtakes the queued frames. */
-  | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
   /** Asks the room to disconnect this member unless it shows a sign of life within seconds. */
   | { readonly kind: 'probe'; readonly to: string }
   /** Sends a frame to all members, without any guarantee of delivery. */
   | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
   /**
-   * Adds a frame to the room's log. The room confirms it with a `logEntry` event that has the same
-   * `token`. The frame is dropped if we are not in the room, or lose the socket before it is sent.
+   * Adds a frame to the room's log, which the event `appended` confirms. The frame is dropped if we
+   * are not in the room, or lose the socket before it is sent.
    */
-  | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
+  | { readonly kind: 'append'; readonly mark: Mark; readonly payload: Uint8Array }
+  /** The join carries this frame to the links of a small room's members. Set it before `start`. */
+  | { readonly kind: 'setHello'; readonly hello: Uint8Array }
   /** This must precede the socket's `start` input, because credentials are fixed until we leave. */
   | { readonly kind: 'setCredentials'; readonly credentials: Uint8Array }
   /** Replaces our metadata in the roster. */
@@ -107,29 +87,18 @@ export type RoomClientEffect =
 
 /** The effects that tell the rest of the client what has happened in the room. */
 export type RoomEvent =
-  /**
-   * We are in the room and have the roster. `isHelloSent` is true if the room has forwarded our
-   * *hello*, the first message of a link's handshake, to the members.
-   */
-  | { readonly kind: 'entered'; readonly isRejoin: boolean; readonly isHelloSent?: boolean }
+  /** We are in the room and have the roster. If `isHelloSent`, the members have our hello. */
+  | { readonly kind: 'entered'; readonly isRejoin: boolean; readonly isHelloSent: boolean }
   /** We have lost our socket, and are reconnecting. */
   | Extract<SocketEffect, { kind: 'interrupted' }>
-  /**
-   * What log-reader.ts reports: a member has `departed`, `returned` or changed, or the log has a
-   * new `logEntry`. Its `arrived` event gains a field here.
-   */
-  | Exclude<LogEvent, { kind: 'arrived' }>
-  /** In small rooms, `hello` is the first message of the joining member's handshake. */
-  | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
-  /** Another member has sent us a frame through the room. */
-  | {
-      readonly kind: 'received'
-      readonly frameKind: MemberFrameKind
-      readonly member: KnownMember
-      readonly payload: Uint8Array
-    }
+  | RosterEvent
+  /** The log has our broadcast with this number. */
+  | { readonly kind: 'appended'; readonly number: number }
+  /** While we were away, members may have come and gone of whom the edge can no longer tell us. */
+  | { readonly kind: 'gap' }
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   | { readonly kind: 'rateLimited' }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
   /** We have left, or cannot join. This is the last event. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
 

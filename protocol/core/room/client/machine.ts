@@ -16,11 +16,11 @@
 //    cannot enter a busy loop.
 
 import type { Machine } from '../../base/machine-interface.ts'
-import { NEVER } from '../../base/units.ts'
+import { NEVER, NO_BYTES } from '../../base/units.ts'
 import { ReconnectingSocket } from '../../reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../reconnecting-socket/types.ts'
 import { trySplitFrames } from '../../wire/batch.ts'
-import { type ClientFrame, encode, relayInPlace, tryDecode } from '../../wire/client-frames.ts'
+import { type ClientFrame, encode, type Mark, tryDecode } from '../../wire/client-frames.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,
@@ -28,7 +28,8 @@ import {
   REFUSAL,
 } from '../../wire/frame-registry.ts'
 import type { WelcomeFrame } from '../../wire/frames.ts'
-import { AWAITED_MAX, READ_REPORT_BYTES } from '../server/limits.ts'
+import { WIRE_VERSION } from '../../wire/join-request.ts'
+import { AWAITED_MAX, LOG_RETENTION_MS, READ_REPORT_BYTES } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
 import type {
   EndReason,
@@ -36,10 +37,8 @@ import type {
   RoomClientEffect,
   RoomClientInput,
 } from './host-interface.ts'
-import { JoinBuilder } from './join-builder.ts'
-import { type LiveFrame, type LogEvent, LogReader, type OwnListing } from './log-reader.ts'
 import { RecentSenders } from './recent-senders.ts'
-import type { Roster } from './roster.ts'
+import { Roster } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
 import { FINAL_MESSAGES, SendWindow } from './send-window.ts'
 import { doesEveryoneSweep, isOurTurnToSweep } from './sweeps.ts'
@@ -61,6 +60,12 @@ const RETRY_AFTER_MAX_MS = 60_000
  */
 const WITNESS_COUNT = 3
 /**
+ * The replay may be too much for a slow connection. If the socket breaks in the middle of it this
+ * many times in a row, we ask for none.
+ */
+const INTERRUPTED_JOINS_MAX = 2
+
+/**
  * The socket normally pings soon after we send, to notice a dead connection early. We skip that
  * ping for a frame that is sent within this time after a message from the room. Such a frame is
  * usually an acknowledgement, the socket has just proved to be alive, and the ping would double the
@@ -73,18 +78,35 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly outgoing = new SendQueue()
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
-  readonly #logReader: LogReader
   readonly #clock = new EdgeClock()
   readonly #recentSenders = new RecentSenders()
   /** Limits how many messages are unconfirmed. A pong confirms all that we sent before its ping. */
   #sendWindow = new SendWindow()
-  readonly #joinBuilder: JoinBuilder
-  #lastWelcome: WelcomeFrame | undefined
+  #hello = NO_BYTES as Uint8Array
+  #credentials: Uint8Array
+  #metadata: Uint8Array
+  #metadataInLastJoin: Uint8Array | undefined
+  #interruptedJoins = 0
+
+  /** The latest time that we have read in a frame. The next socket continues from there. */
+  #positionMs = 0
+  /** Our latest broadcast that the log has confirmed, and the later ones that it has been sent. */
+  #mark: Mark = { number: 0, seenAtMs: 0 }
+  readonly #unconfirmedMarks = new Map<number, Mark>()
+
+  /** The welcome with which we last entered the room. */
+  welcome: WelcomeFrame | undefined
+  /** When we first joined. Broadcasts are meant for us if their sender had seen that. */
+  firstSinceMs = 0
+
   /** What a new socket has received so far. It is applied when the roster is complete. */
   #framesBeforeEntering: ClientFrame[] = []
   /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
   #needsClockSync = false
   #nowMs = 0
+  #welcomedAtMs = 0
+  /** When we last entered the room, or had a pong or a message in it. */
+  #answeredAtMs = 0
   /** When the last message from the room arrived. */
   #receivedAtMs = Number.NEGATIVE_INFINITY
   /** The bytes read since our last report. The room uses these reports to detect slow readers. */
@@ -93,9 +115,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   constructor(config: RoomClientConfig) {
     this.#config = config
-    this.#logReader = new LogReader(config.session, config.dropsLostMembers ?? false)
-    this.roster = this.#logReader.roster
-    this.#joinBuilder = new JoinBuilder(config)
+    this.#credentials = config.credentials ?? NO_BYTES
+    this.#metadata = config.metadata
+    this.roster = new Roster(config.session, config.dropsLostMembers ?? false)
+
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
       // The only text that the socket sends is its ping, of which we must keep track.
       emit: (effect) =>
@@ -114,17 +137,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** The number by which the room's frames refer to us. Undefined while we are not in the room. */
   get address(): number | undefined {
-    return this.state === 'joined' ? this.#lastWelcome?.address : undefined
-  }
-
-  /** The log that we follow, and the newest entry that we have read. The id is 0 at first. */
-  get log(): { readonly id: number; readonly position: number } {
-    return this.#logReader.log
-  }
-
-  /** Our own listing in the roster, as of the last time that we entered the room. */
-  get self(): OwnListing | undefined {
-    return this.#logReader.self
+    return this.state === 'joined' ? this.welcome?.address : undefined
   }
 
   /** Estimates the room's clock, in milliseconds since 1970. It is 0 until the first welcome. */
@@ -182,6 +195,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
       case 'socketText':
         if (this.#socket.markAlive(input.socket) && input.text === KEEP_ALIVE_PONG) {
+          this.#answeredAtMs = nowMs
           this.#sendWindow.onPong()
           this.#clock.onAnswer(nowMs)
         }
@@ -189,7 +203,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#flush(nowMs)
 
       case 'relay':
-      case 'signal':
       case 'probe':
         return this.#sendToMember(input)
 
@@ -201,15 +214,21 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'append':
         // The caller repeats all unconfirmed appends when we enter, so we need not keep this one.
         if (this.state === 'joined') {
+          this.#unconfirmedMarks.set(input.mark.number, input.mark)
           this.outgoing.push(encode(input))
         }
         return
 
       case 'setCredentials':
-        return this.#joinBuilder.setCredentials(input.credentials)
+        this.#credentials = input.credentials
+        return
+
+      case 'setHello':
+        this.#hello = input.hello
+        return
 
       case 'setMetadata':
-        this.#joinBuilder.setMetadata(input.metadata)
+        this.#metadata = input.metadata
         if (this.state === 'joined') {
           this.#sendMetadata()
         }
@@ -250,16 +269,25 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#framesBeforeEntering = []
     this.#sendWindow = new SendWindow()
     this.#unreportedBytes = 0
-    this.#lastWelcome = undefined
+    this.#unconfirmedMarks.clear()
+    this.#metadataInLastJoin = this.#metadata
 
-    this.#emit({ kind: 'openSocket', socket, join: this.#joinBuilder.nextJoin(this.log), pass })
+    const { peer, sessionSecret: session, dropsLostMembers } = this.#config
+    const membership = {
+      positionMs: this.#positionMs,
+      wantsReplay: !dropsLostMembers && this.#interruptedJoins < INTERRUPTED_JOINS_MAX,
+      mark: this.#mark,
+      credentials: this.#credentials,
+    }
+
+    const fields = { peer, session, hello: this.#hello, membership, metadata: this.#metadata }
+    const join = { kind: 'join', version: WIRE_VERSION, ...fields } as const
+    this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 
   #onSocketLost(): void {
-    // The socket broke between the welcome and the end of the roster, where the room replays the
-    // log entries that we have missed. If that keeps happening, we join without such a replay.
     if (this.#framesBeforeEntering.some(({ kind }) => kind === 'welcome')) {
-      this.#joinBuilder.onInterrupted()
+      this.#interruptedJoins++
     }
 
     this.#framesBeforeEntering = []
@@ -329,12 +357,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     message: Extract<RoomClientInput, { kind: 'socketMessage' }>,
     nowMs: number,
   ): void {
-    const { socket, bytes, receivedAtMs = nowMs } = message
+    const { socket, bytes } = message
     if (!this.#socket.markAlive(socket)) {
       return // The message is from a socket that we have given up.
     }
 
-    this.#receivedAtMs = receivedAtMs
+    this.#receivedAtMs = nowMs
+    if (this.state === 'joined') {
+      this.#answeredAtMs = nowMs
+    }
 
     const frames = trySplitFrames(bytes)
     if (frames === undefined) {
@@ -371,36 +402,39 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     switch (frame.kind) {
-      case 'joined':
-      case 'left':
-      case 'logged':
-      case 'appended':
-      case 'revoked':
-      case 'reconnecting':
-      case 'returned':
-      case 'metadata':
+      case 'member':
+        this.#positionMs = Math.max(this.#positionMs, frame.member.changedAtMs)
+        return this.#emitEvents(this.roster.apply(frame.member, frame.hello))
+
       case 'access':
-        return this.#receiveLiveFrame(frame, nowMs)
+        return this.#emitEvents(this.roster.setAccess(frame))
 
-      case 'relay':
-      case 'signal':
-      case 'broadcast': {
-        const member = this.roster.at(frame.address)
-        if (member === undefined) {
-          return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
-        }
-
-        if (frame.kind === 'broadcast') {
+      case 'metadata':
+        // Every newcomer publishes its presence once, which does not make it an active sender.
+        if (this.roster.at(frame.address)?.metadata.length) {
           this.#recentSenders.record(frame.address, nowMs)
         }
 
-        return this.#emit({
-          kind: 'received',
-          frameKind: frame.kind,
-          member,
-          payload: frame.payload,
-        })
-      }
+        return this.#emitEvents(this.roster.setMetadata(frame.address, frame.metadata))
+
+      case 'relay':
+        return this.#emitEvents(this.roster.receive(frame))
+
+      case 'broadcast':
+        this.#recentSenders.record(frame.address, nowMs)
+        return this.#emitEvents(this.roster.receive(frame))
+
+      case 'logged':
+        this.#positionMs = Math.max(this.#positionMs, frame.atMs)
+        return this.#emitEvents(this.roster.receive(frame))
+
+      case 'appended':
+        if (frame.number > this.#mark.number) {
+          this.#mark = this.#unconfirmedMarks.get(frame.number) ?? this.#mark
+        }
+
+        this.#unconfirmedMarks.delete(frame.number)
+        return this.#emit(frame)
 
       case 'swept':
         return this.#clock.onAnswer(nowMs, frame.nowMs)
@@ -410,9 +444,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'pingWanted':
         this.#socket.pingBy(nowMs + frame.withinMs)
         return this.#socket.wake(nowMs)
-
-      case 'undeliverable':
-        return // Links resend their own frames, and the roster shows whether a member is gone.
 
       case 'pass':
         return this.#emit({ kind: 'passRenewed', pass: frame.pass })
@@ -448,62 +479,64 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  /** Tracks active senders, and then applies the frame to the roster. */
-  #receiveLiveFrame(frame: LiveFrame, nowMs: number): void {
-    if (frame.kind === 'metadata') {
-      // Every newcomer publishes its presence once, which does not make it an active sender.
-      const isUpdate = (this.roster.at(frame.address)?.metadata.length ?? 0) > 0
-      if (isUpdate) {
-        this.#recentSenders.record(frame.address, nowMs)
-      }
-    }
-
-    // In a small room, a newcomer's first handshake message comes with its join.
-    const hello = frame.kind === 'joined' && frame.hello.length > 0 ? frame.hello : undefined
-    this.#emitEvents(this.#logReader.read(frame), hello)
-  }
-
   /** Collects the frames of a new socket, until the last part of the roster has arrived. */
   #receiveWhileEntering(frame: ClientFrame, nowMs: number): void {
-    this.#framesBeforeEntering.push(frame)
+    const frames = this.#framesBeforeEntering
+    frames.push(frame)
 
     if (frame.kind === 'welcome') {
-      this.#lastWelcome = frame
-      this.#clock.reset(frame.nowMs, this.#receivedAtMs)
-    } else if (frame.kind === 'roster' && frame.last && this.#lastWelcome !== undefined) {
-      this.#enter(this.#lastWelcome, nowMs)
+      this.#welcomedAtMs = nowMs
+    } else if (frame.kind === 'roster' && frame.last) {
+      const welcome = frames.find((each) => each.kind === 'welcome')
+      return welcome && this.#enter(welcome, frames.splice(0), nowMs)
     }
   }
 
   /** Applies the welcome, the replay and the roster, and begins to send. */
-  #enter(welcome: WelcomeFrame, nowMs: number): void {
-    const frames = this.#framesBeforeEntering
-    this.#framesBeforeEntering = []
-    this.#joinBuilder.onCompleted(welcome)
+  #enter(welcome: WelcomeFrame, frames: readonly ClientFrame[], nowMs: number): void {
+    const isRejoin = this.welcome !== undefined
+    const hasRestarted = welcome.openedAtMs !== this.welcome?.openedAtMs
+    const positionMs = this.#positionMs
 
+    // The edge forgets those who have left, so after a long absence it cannot know what we lack.
+    const awayMs = welcome.nowMs - this.#clock.estimate(this.#answeredAtMs)
+    const wasAwayLong = !welcome.resumed && awayMs > LOG_RETENTION_MS
+    if (isRejoin && (welcome.hasGap || wasAwayLong)) {
+      this.#emit({ kind: 'gap' })
+    }
+
+    this.welcome = welcome
+    this.firstSinceMs ||= welcome.sinceMs
+    this.#positionMs = Math.max(positionMs, welcome.nowMs)
+    this.#hello = NO_BYTES
+    this.#interruptedJoins = 0
+    this.#answeredAtMs = nowMs
+
+    this.#clock.reset(welcome.nowMs, this.#welcomedAtMs)
     this.#socket.onJoined(welcome.keepAliveMs, nowMs)
     this.outgoing.setRates(
       { perSecond: welcome.tokensPerSecond, burst: welcome.tokensBurst },
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
     )
 
-    const isRejoin = this.log.id !== 0
-    const knownBefore = this.roster.size
-    this.#emitEvents(this.#logReader.enter(welcome, frames, nowMs))
+    for (const frame of frames.filter((each) => each.kind === 'access')) {
+      this.#emitEvents(this.roster.setAccess(frame))
+    }
 
+    const listings = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
+    const logged = frames.filter((frame) => frame.kind === 'logged')
+    const knownBefore = this.roster.size
+
+    this.#emitEvents(this.roster.enter(listings, logged, { positionMs, hasRestarted }, nowMs))
     this.#reportMissingMembers(knownBefore)
     this.#emit({ kind: 'entered', isRejoin, isHelloSent: welcome.greeted })
 
-    // Our metadata may have changed while the socket was connecting.
-    if (this.#joinBuilder.hasMetadataChanged) {
-      this.#sendMetadata()
-    }
-
+    this.#sendChangedMetadata()
     this.#flush(nowMs)
   }
 
   /**
-   * After a restart, the room replays its new log to a returning member only if another member
+   * After a restart, the room tells a returning member what it has missed only if another member
    * confirms that it was there before. If we are among the first to return, we therefore list the
    * members that have not returned yet. `knownBefore` is how many we knew before the restart.
    */
@@ -516,16 +549,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  /** `hello` is the first handshake message of a member that has just joined. */
-  #emitEvents(events: readonly LogEvent[], hello?: Uint8Array): void {
+  #emitEvents(events: readonly RoomClientEffect[]): void {
     for (const event of events) {
-      if (event.kind === 'arrived' || event.kind === 'returned') {
-        // Members elect their host by connection time, so our next join reminds the room of the
-        // latest one, in case it has restarted.
-        this.#joinBuilder.noteConnectedAt(event.member.connectedAtMs)
-      }
-
-      this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
+      this.#emit(event)
     }
   }
 
@@ -541,16 +567,21 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     if (input.kind === 'relay') {
-      this.outgoing.push(relayInPlace(address, input.payload))
+      this.outgoing.push(encode({ ...input, address }))
     } else {
       this.#sendUrgently({ ...input, address })
     }
   }
 
   #sendMetadata(): void {
-    this.outgoing.push(
-      encode({ kind: 'metadata', address: 0, metadata: this.#joinBuilder.metadata }),
-    )
+    this.outgoing.push(encode({ kind: 'metadata', address: 0, metadata: this.#metadata }))
+  }
+
+  /** Sends our metadata unless the socket's join has carried it. */
+  #sendChangedMetadata(): void {
+    if (this.#metadata !== this.#metadataInLastJoin) {
+      this.#sendMetadata()
+    }
   }
 
   #sendUrgently(frame: ClientFrame): void {
@@ -562,10 +593,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     // We cannot tell which message was dropped. So we repeat any metadata that our join did not
     // carry, and the `rateLimited` event makes the caller repeat its unconfirmed appends.
-    if (this.#joinBuilder.hasMetadataChanged) {
-      this.#sendMetadata()
-    }
-
+    this.#sendChangedMetadata()
     this.#emit({ kind: 'rateLimited' })
   }
 

@@ -1,13 +1,11 @@
-// The members of a room, as the edge has reported them. The edge decides who leaves, so the list
-// does not change while our own socket is lost. A *listing* is what the edge sends about a member.
+// The members of a room, as the edge has reported them in its *listings*. The edge decides who
+// leaves, so the list does not change while our own socket is lost.
 //
 // There is one exception. An edge that has restarted knows nobody, and cannot announce that a
 // former member has not returned. Such members are *missing*. We give them the usual time to
 // reconnect, and then remove them.
-//
-// The *log* is the room's numbered sequence of joins and leaves, and a restart begins a new one.
-// log-reader.ts applies it to this roster, whose methods return the changes that they have made.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { WaypostError } from '../../base/errors.ts'
@@ -15,13 +13,19 @@ import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER } from '../../base/units.ts'
 import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
 import { DENIED } from '../../wire/frame-registry.ts'
-import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
+import type { AccessFrame, FrameOf, Mark, RosterMember } from '../../wire/frames.ts'
 import { lacks, type MemberAccess, toMemberAccess } from './member-access.ts'
 
 export { lacks, type MemberAccess } from './member-access.ts'
 
 /** The `connectedAtMs` of a member that has no socket. */
 export const NOT_CONNECTED = 0
+
+/**
+ * We keep the rights of this many former members. The edge states a member's rights just before it
+ * lists the member, and the end of its earlier stay can come in between.
+ */
+const FORMER_RIGHTS_MAX = 2_000
 
 export interface KnownMember {
   readonly id: PeerId
@@ -35,10 +39,12 @@ export interface KnownMember {
   readonly credentials: Uint8Array
   /** The number by which the room's frames refer to the member. */
   address: number
-  /** The position of the member's join in the log. 0 while it is missing. */
-  joinPosition: number
-  /** Since when the member has been connected, by the edge's clock, or `NOT_CONNECTED`. */
+  /** When the member joined, by the edge's clock. After a restart, it is when it returned. */
+  sinceMs: number
+  /** Since when the member has been connected, or `NOT_CONNECTED`. */
   connectedAtMs: number
+  /** Its latest broadcast that the edge knew of when it last listed the member. */
+  mark: Mark
   metadata: Uint8Array
   access?: MemberAccess | undefined
   attendance: Attendance
@@ -59,36 +65,80 @@ type Attendance =
  */
 export type Departure = 'left' | 'timeout' | 'revoked'
 
-export type RosterChange =
-  | { readonly kind: 'arrived'; readonly member: KnownMember }
-  | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
+export type RosterEvent =
+  /** In a small room, `hello` is a frame for the link to a member that has just joined. */
+  | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
+  /** `atMs` is the edge's time, or 0 if the edge has not reported this. */
+  | {
+      readonly kind: 'departed'
+      readonly member: KnownMember
+      readonly departure: Departure
+      readonly atMs: number
+    }
+  /** Someone who had left already has lost access. */
+  | {
+      readonly kind: 'revoked'
+      readonly endpoint: Pick<KnownMember, 'id' | 'connectionId'>
+      readonly atMs: number
+    }
   /** The member's metadata or rights have changed. */
   | { readonly kind: 'entryChanged'; readonly member: KnownMember }
-  /** Either the member or this client has reconnected. The member's address may have changed. */
-  | { readonly kind: 'returned'; readonly member: KnownMember }
-  /** The member can no longer be reached, because it is reconnecting or missing. */
+  /** The member or this client has lost its socket, or has a new one. */
   | { readonly kind: 'reachChanged'; readonly member: KnownMember }
+  /** The member has sent a frame: for our link, unreliably to everyone, or into the log. */
+  | {
+      readonly kind: 'received'
+      readonly frameKind: 'relay' | 'broadcast' | 'logged'
+      readonly member: KnownMember
+      readonly payload: Uint8Array
+    }
+  | { readonly kind: 'drop'; readonly reason: 'malformed' | 'unknown-peer' }
 
 export class Roster {
-  /**
-   * Access rights by connection id, including our own. The edge sends a member's rights before it
-   * announces the member.
-   */
+  /** Access rights by connection id, including our own. */
   readonly access = new Map<string, MemberAccess>()
+
+  readonly #ownSession: Uint8Array
+  /** True if a member that loses its socket departs at once, without a grace period. */
+  readonly #dropsLostMembers: boolean
+
   readonly #byConnection = new Map<string, KnownMember>()
   /** All members except the missing ones. */
   readonly #byAddress = new Map<number, KnownMember>()
-  /** `#setAttendance` keeps these two sets up to date. */
   readonly #present = new Set<KnownMember>()
-  readonly #missing = new Set<KnownMember>()
-  #missingUntilMs = NEVER
+  #missingUntilMs = 0
+
+  readonly #formerMembers = new BoundedMap<string, true>(FORMER_RIGHTS_MAX, (_, connectionId) => {
+    if (!this.#byConnection.has(connectionId)) {
+      this.access.delete(connectionId)
+    }
+  })
+
+  constructor(ownSession: Uint8Array, dropsLostMembers: boolean) {
+    this.#ownSession = ownSession
+    this.#dropsLostMembers = dropsLostMembers
+  }
 
   get size(): number {
     return this.#byConnection.size
   }
 
+  /** Number of members that can be reached now. */
+  get presentCount(): number {
+    return this.#present.size
+  }
+
+  /** When we give up on the missing members, if there are any. */
+  get missingUntilMs(): number {
+    return this.#byAddress.size < this.size ? this.#missingUntilMs : NEVER
+  }
+
   members(): Iterable<KnownMember> {
     return this.#byConnection.values()
+  }
+
+  missing(): KnownMember[] {
+    return [...this.members()].filter(({ attendance }) => attendance === 'missing')
   }
 
   /** Looks up a member by its connection id. */
@@ -96,7 +146,6 @@ export class Roster {
     return this.#byConnection.get(connectionId)
   }
 
-  /** Looks up a member by its address in the current log. */
   at(address: number): KnownMember | undefined {
     return this.#byAddress.get(address)
   }
@@ -114,127 +163,25 @@ export class Roster {
     }
   }
 
-  /** Number of members that can be reached now. */
-  get presentCount(): number {
-    return this.#present.size
+  // ---- what the edge reports --------------------------------------------------------------------
+
+  /** Applies a member's new state. */
+  apply(listing: RosterMember, hello?: Uint8Array): RosterEvent[] {
+    return this.#isGone(listing) ? this.#leave(listing) : this.#upsert(listing, hello)
   }
 
-  /** When we give up on the missing members, if there are any. */
-  get missingUntilMs(): number {
-    return this.#missing.size > 0 ? this.#missingUntilMs : NEVER
-  }
-
-  // ---- changes that the edge reports ------------------------------------------------------------
-
-  /** Adds or updates a member from a listing that the edge has sent. */
-  upsert(listing: RosterMember): RosterChange[] {
-    const connectionId = toBase64url(listing.session)
-    const known = this.get(connectionId)
-    if (known === undefined) {
-      return this.#add(connectionId, listing)
-    }
-
-    // Two different peers can have the same session only if the edge is lying.
-    if (!equalBytes(known.peer, listing.peer)) {
-      return []
-    }
-
-    if (equalBytes(known.credentials, listing.credentials)) {
-      return this.#update(known, listing)
-    }
-
-    // The same session has new credentials, so the endpoint has left and joined again. We keep
-    // its rights, because the new ones have already arrived.
-    this.#remove(known)
-    const departure: RosterChange = { kind: 'departed', member: known, departure: 'left' }
-    return [departure, ...this.#add(connectionId, listing)]
-  }
-
-  /** Makes the list equal to the edge's, apart from the missing members. */
-  reconcile(listings: readonly RosterMember[]): RosterChange[] {
-    const listed = new Set(listings.map(({ session }) => toBase64url(session)))
-    const unlisted = [...this.#byAddress.values()].filter(
-      (member) => !listed.has(member.connectionId),
-    )
-    const departures = unlisted.map((member) => this.#depart(member, 'timeout'))
-
-    return [...departures, ...listings.flatMap((listing) => this.#reconcileListing(listing))]
-  }
-
-  /**
-   * Applies one listing of the edge's list. If the replayed log has already brought the member up
-   * to date, only its metadata can differ, and we do not report it as having returned.
-   */
-  #reconcileListing(listing: RosterMember): RosterChange[] {
-    const known = this.at(listing.address)
-    const isUpToDate =
-      known?.attendance === 'present' &&
-      known.connectedAtMs === listing.connectedAtMs &&
-      known.joinPosition === listing.joinPosition
-
-    return isUpToDate ? this.setMetadata(listing.address, listing.metadata) : this.upsert(listing)
-  }
-
-  #add(connectionId: string, listing: RosterMember): RosterChange[] {
-    // Copy the fields, because the listing is a view of the whole message.
-    const member: KnownMember = {
-      id: peerIdText(listing.peer),
-      connectionId,
-      peer: listing.peer.slice(),
-      session: listing.session.slice(),
-      credentials: listing.credentials.slice(),
-      address: listing.address,
-      joinPosition: 0,
-      connectedAtMs: NOT_CONNECTED,
-      metadata: listing.metadata.slice(),
-      access: this.access.get(connectionId),
-      attendance: 'reconnecting',
-    }
-
-    this.#byConnection.set(connectionId, member)
-    return [...this.#assignAddress(member, listing), { kind: 'arrived', member }]
-  }
-
-  #update(member: KnownMember, listing: RosterMember): RosterChange[] {
-    const displaced = this.#assignAddress(member, listing)
-    const kind = member.attendance === 'present' ? 'returned' : 'reachChanged'
-    return [...displaced, { kind, member }, ...this.setMetadata(member.address, listing.metadata)]
-  }
-
-  /** Moves the member to the listing's address, and removes any other member that had it before. */
-  #assignAddress(member: KnownMember, listing: RosterMember): RosterChange[] {
-    this.#releaseAddress(member)
-    const displaced = this.leave(listing.address, 'timeout')
-
-    member.address = listing.address
-    member.joinPosition = listing.joinPosition
-    member.connectedAtMs = listing.connectedAtMs
-    this.#byAddress.set(member.address, member)
-
-    const isReconnecting = listing.connectedAtMs === NOT_CONNECTED
-    this.#setAttendance(member, isReconnecting ? 'reconnecting' : 'present')
-
-    return displaced
-  }
-
-  leave(address: number, departure: Departure): RosterChange[] {
+  receive(frame: FrameOf<'relay' | 'broadcast' | 'logged'>): RosterEvent[] {
+    const { kind: frameKind, address, payload } = frame
     const member = this.#byAddress.get(address)
-    return member === undefined ? [] : [this.#depart(member, departure)]
+
+    return [
+      member
+        ? { kind: 'received', frameKind, member, payload }
+        : { kind: 'drop', reason: 'unknown-peer' },
+    ]
   }
 
-  markReconnecting(address: number): RosterChange[] {
-    const member = this.#byAddress.get(address)
-    if (member === undefined) {
-      return []
-    }
-
-    this.#setAttendance(member, 'reconnecting')
-    member.connectedAtMs = NOT_CONNECTED
-
-    return [{ kind: 'reachChanged', member }]
-  }
-
-  setMetadata(address: number, metadata: Uint8Array): RosterChange[] {
+  setMetadata(address: number, metadata: Uint8Array): RosterEvent[] {
     const member = this.#byAddress.get(address)
     if (member === undefined || equalBytes(member.metadata, metadata)) {
       return []
@@ -244,8 +191,8 @@ export class Roster {
     return [{ kind: 'entryChanged', member }]
   }
 
-  /** Stores an endpoint's rights, which may arrive before the endpoint has joined. */
-  setAccess(frame: AccessFrame): (RosterChange | { kind: 'drop'; reason: 'malformed' })[] {
+  /** Stores an endpoint's rights, which arrive before its listing. */
+  setAccess(frame: AccessFrame): RosterEvent[] {
     // Only a faulty edge sends a malformed frame. The endpoint then keeps the rights that it had.
     const access = toMemberAccess(frame)
     if (access === undefined) {
@@ -257,6 +204,7 @@ export class Roster {
 
     const member = this.get(connectionId)
     if (member === undefined) {
+      this.#formerMembers.delete(connectionId)
       return []
     }
 
@@ -265,58 +213,157 @@ export class Roster {
     return isSame ? [] : [{ kind: 'entryChanged', member }]
   }
 
-  // ---- lost sockets and restarts ----------------------------------------------------------------
+  /**
+   * Applies what a new socket has received: the listings of the members and of those who have left,
+   * and the frames that were logged since `positionMs`. The events are in their original order.
+   */
+  enter(
+    listings: readonly RosterMember[],
+    logged: readonly FrameOf<'logged'>[],
+    { positionMs, hasRestarted }: { positionMs: number; hasRestarted: boolean },
+    nowMs: number,
+  ): RosterEvent[] {
+    const steps = logged.map((frame) => ({ atMs: frame.atMs, apply: () => this.receive(frame) }))
+
+    for (const listing of listings) {
+      // We have not seen the end of this stay if it is new to us, or if we still know the member.
+      const knownSinceMs = this.get(toBase64url(listing.session))?.sinceMs
+      const isUnseen = listing.sinceMs > positionMs && !this.#dropsLostMembers
+      const isGone = this.#isGone(listing)
+
+      if (!isGone || isUnseen || listing.sinceMs === knownSinceMs) {
+        steps.push({ atMs: listing.sinceMs, apply: () => this.#upsert(listing) })
+      }
+
+      if (isGone) {
+        steps.push({ atMs: listing.changedAtMs, apply: () => this.#leave(listing) })
+      }
+    }
+
+    this.#byAddress.clear()
+    for (const member of this.members()) {
+      this.#setAttendance(member, 'missing')
+    }
+
+    steps.sort((one, other) => one.atMs - other.atMs)
+    const events = steps.flatMap(({ apply }) => apply())
+
+    if (hasRestarted) {
+      this.#missingUntilMs = nowMs + RECONNECT_GRACE_MS
+    }
+
+    const unlisted = this.missing().map(
+      (member): RosterEvent =>
+        nowMs < this.#missingUntilMs
+          ? { kind: 'reachChanged', member }
+          : this.#depart(member, 'timeout'),
+    )
+    return [...events, ...unlisted]
+  }
 
   /** Call this when our own socket is lost, because we then no longer know who is present. */
   unconfirmAll(): void {
-    for (const member of [...this.#present]) {
-      this.#setAttendance(member, 'unconfirmed')
+    for (const member of this.#present) {
+      member.attendance = 'unconfirmed'
     }
-  }
 
-  /** Call this when the edge has restarted. Each member is missing until it returns. */
-  onRestart(nowMs: number): void {
-    this.#byAddress.clear()
-    this.#missingUntilMs = nowMs + RECONNECT_GRACE_MS
-
-    for (const member of this.members()) {
-      this.#setAttendance(member, 'missing')
-      member.joinPosition = 0
-      member.connectedAtMs = NOT_CONNECTED
-    }
-  }
-
-  missing(): KnownMember[] {
-    return [...this.#missing]
-  }
-
-  revokeMissing({ id, connectionId }: Pick<KnownMember, 'id' | 'connectionId'>): RosterChange[] {
-    return this.missing()
-      .filter((member) => member.id === id && member.connectionId === connectionId)
-      .map((member) => this.#depart(member, 'revoked'))
+    this.#present.clear()
   }
 
   /** Call this at `missingUntilMs`. */
-  departMissing(): RosterChange[] {
+  departMissing(): RosterEvent[] {
     return this.missing().map((member) => this.#depart(member, 'timeout'))
   }
 
-  departAll(departure: Departure): RosterChange[] {
+  departAll(departure: Departure): RosterEvent[] {
     return [...this.members()].map((member) => this.#depart(member, departure))
   }
 
-  #depart(member: KnownMember, departure: Departure): RosterChange {
-    this.#remove(member)
-    this.access.delete(member.connectionId)
-
-    return { kind: 'departed', member, departure }
+  #isGone({ state }: RosterMember): boolean {
+    return state !== 'connected' && (state !== 'reconnecting' || this.#dropsLostMembers)
   }
 
-  #remove(member: KnownMember): void {
+  #upsert(listing: RosterMember, hello?: Uint8Array): RosterEvent[] {
+    const connectionId = toBase64url(listing.session)
+    const known = this.get(connectionId)
+
+    // Two different peers can have the same session only if the edge is lying.
+    const isContradiction = known !== undefined && !equalBytes(known.peer, listing.peer)
+    if (isContradiction || equalBytes(listing.session, this.#ownSession)) {
+      return []
+    }
+
+    // With other credentials, the endpoint has left and joined again. Whoever else had the address
+    // has left too.
+    const isSameStay = known !== undefined && equalBytes(known.credentials, listing.credentials)
+    const replaced = new Set([isSameStay ? undefined : known, this.#byAddress.get(listing.address)])
+    const departures = [...replaced].flatMap((member) =>
+      member === undefined || (isSameStay && member === known) ? [] : this.#depart(member, 'left'),
+    )
+
+    const member = isSameStay ? known : this.#add(connectionId, listing)
+    this.#releaseAddress(member)
+    this.#byAddress.set(listing.address, member)
+
+    const isConnected = listing.state === 'connected'
+    this.#setAttendance(member, isConnected ? 'present' : 'reconnecting')
+    member.connectedAtMs = isConnected ? listing.changedAtMs : NOT_CONNECTED
+    member.address = listing.address
+    member.sinceMs = listing.sinceMs
+    member.mark = listing.mark
+
+    if (!isSameStay) {
+      return [...departures, { kind: 'arrived', member, ...(hello?.length && { hello }) }]
+    }
+
+    const changes = this.#isGone(listing) ? [] : this.setMetadata(member.address, listing.metadata)
+    return [...departures, { kind: 'reachChanged', member }, ...changes]
+  }
+
+  #add(connectionId: string, listing: RosterMember): KnownMember {
+    // Copy the fields, because the listing is a view of the whole message.
+    const member: KnownMember = {
+      id: peerIdText(listing.peer),
+      connectionId,
+      peer: listing.peer.slice(),
+      session: listing.session.slice(),
+      credentials: listing.credentials.slice(),
+      metadata: listing.metadata.slice(),
+      access: this.access.get(connectionId),
+      address: listing.address,
+      sinceMs: listing.sinceMs,
+      mark: listing.mark,
+      connectedAtMs: NOT_CONNECTED,
+      attendance: 'reconnecting',
+    }
+
+    this.#byConnection.set(connectionId, member)
+    return member
+  }
+
+  #leave({ peer, session, address, state, mark, changedAtMs }: RosterMember): RosterEvent[] {
+    const endpoint = { id: peerIdText(peer), connectionId: toBase64url(session) }
+    const member = this.get(endpoint.connectionId)
+
+    const isMissing = member?.attendance === 'missing'
+    const isThisStay = isMissing ? state === 'revoked' : member?.address === address
+
+    if (member?.id !== endpoint.id || !isThisStay) {
+      return state === 'revoked' ? [{ kind: 'revoked', endpoint, atMs: changedAtMs }] : []
+    }
+
+    member.mark = mark
+    const departure = state === 'closed' ? 'left' : state === 'revoked' ? state : 'timeout'
+    return [this.#depart(member, departure, changedAtMs)]
+  }
+
+  #depart(member: KnownMember, departure: Departure, atMs = 0): RosterEvent {
     this.#byConnection.delete(member.connectionId)
     this.#releaseAddress(member)
     this.#present.delete(member)
-    this.#missing.delete(member)
+    this.#formerMembers.set(member.connectionId, true)
+
+    return { kind: 'departed', member, departure, atMs }
   }
 
   #releaseAddress(member: KnownMember): void {
@@ -327,13 +374,12 @@ export class Roster {
 
   #setAttendance(member: KnownMember, attendance: Attendance): void {
     member.attendance = attendance
-    this.#present.delete(member)
-    this.#missing.delete(member)
+    member.connectedAtMs = NOT_CONNECTED
 
     if (attendance === 'present') {
       this.#present.add(member)
-    } else if (attendance === 'missing') {
-      this.#missing.add(member)
+    } else {
+      this.#present.delete(member)
     }
   }
 }

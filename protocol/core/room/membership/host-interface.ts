@@ -66,8 +66,6 @@ export type MembershipInput<Message> =
     }
   /** `otherSenders` counts the members that have recently sent presence or unreliable frames. */
   | { readonly kind: 'ownPresenceChanged'; readonly otherSenders: number }
-  /** Our entry in the roster must be sealed with a newer key. */
-  | { readonly kind: 'resealPresence' }
   /** The application wants to send an unreliable broadcast. */
   | { readonly kind: 'sendUnreliable'; readonly data: Uint8Array; readonly otherSenders: number }
   /** A message from a sender that is unknown or still arriving. */
@@ -76,6 +74,8 @@ export type MembershipInput<Message> =
       readonly member: ConnectionId
       readonly message: Message
       readonly bytes: number
+      /** True if the sender has joined again, and we know only its earlier stay. */
+      readonly isOfLaterStay?: boolean
     }
   /**
    * The host sends this after a batch of inputs, so that presence goes out only once for the whole

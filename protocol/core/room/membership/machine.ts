@@ -171,7 +171,7 @@ export class MembershipMachine<Message>
         return this.#onArrived(input)
 
       case 'hold':
-        return this.#hold(input.member, input.message, input.bytes)
+        return this.#hold(input)
 
       case 'entered':
         this.#enteredAtMs = this.#nowMs
@@ -184,9 +184,6 @@ export class MembershipMachine<Message>
 
       case 'ownPresenceChanged':
         return this.#ownPresence.onChange(input.otherSenders)
-
-      case 'resealPresence':
-        return this.#ownPresence.republish()
 
       case 'sendUnreliable':
         return this.#sendUnreliable(input.data, input.otherSenders)
@@ -419,8 +416,10 @@ export class MembershipMachine<Message>
   //
   // The application must see a member's `join` before any of its messages (held-messages.ts).
 
-  #hold(id: string, message: Message, bytes: number): void {
-    const state = this.stateOf(id)
+  #hold(input: Extract<MembershipInput<Message>, { kind: 'hold' }>): void {
+    const { member: id, message, bytes, isOfLaterStay } = input
+    const state = isOfLaterStay ? undefined : this.stateOf(id)
+
     if (state !== undefined && state !== 'arriving') {
       this.#effects.push({ kind: 'release', message })
       return

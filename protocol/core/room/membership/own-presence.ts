@@ -188,11 +188,6 @@ export class OwnPresence {
     this.#isConnected = false
   }
 
-  /** Writes our presence into the roster again, although it has not changed. */
-  republish(): void {
-    this.#rosterState = 'urgent'
-  }
-
   /** When we next write our presence into the edge's roster. */
   get #nextPublishAtMs(): number {
     if (this.#rosterState === 'current' || !this.#isConnected) {

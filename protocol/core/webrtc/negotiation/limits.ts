@@ -16,12 +16,6 @@ export const CHANNEL_HIGH_BYTES = MIB
 export const CHANNEL_LOW_BYTES = 256 * KIB
 
 /**
- * How long a member of a small room waits for a joining peer's offer before it makes its own. When
- * two offers cross, one of them is discarded, and half of the time that is the earlier one.
- */
-export const OFFER_WAIT_MS = 2_000
-
-/**
  * How long a connection that was prepared during the first join waits for a peer. Until then, the
  * browser keeps its candidates alive with STUN requests.
  */
