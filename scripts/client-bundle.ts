@@ -14,8 +14,8 @@ import { root } from './paths.ts'
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
- * The modules of protocol/core that both the client and `waypost/server` use. A server must not load
- * the client for them, and test/project/package/imports.build.test.ts fails if one is missing.
+ * The modules of protocol/core that both the client and `waypost/server` use. A server must not
+ * load the client for them, and test/project/package/imports.build.test.ts fails if one is missing.
  */
 const SHARED_WITH_SERVER = [
   'access/server-user.ts',
@@ -141,11 +141,7 @@ export async function bundleClient({
     external: isPage ? /^node:/ : isPackageImport,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
-    plugins: [
-      ...plugins,
-      pageEntry,
-      ...(isPage ? [] : [omitFieldDeclarations]),
-    ],
+    plugins: [...plugins, pageEntry, ...(isPage ? [] : [omitFieldDeclarations])],
   })
 
   const { output } = await bundle.generate({

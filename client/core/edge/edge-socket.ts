@@ -23,11 +23,7 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Edge } from './edge.ts'
 import { followLeaseNotice } from './lease-notice.ts'
-import {
-  type AdmissionOptions,
-  getBackgroundKind,
-  isPermanentFailure,
-} from './socket-admission.ts'
+import { type AdmissionOptions, getBackgroundKind, isPermanentFailure } from './socket-admission.ts'
 import { errorForCloseCode, type FailedOutcome } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
@@ -181,8 +177,7 @@ export class EdgeSocket {
 
     try {
       this.#socket =
-        this.edge.tunnel?.open(url, subprotocols) ??
-        this.edge.openWebSocket(url, subprotocols)
+        this.edge.tunnel?.open(url, subprotocols) ?? this.edge.openWebSocket(url, subprotocols)
     } catch (cause) {
       // The page forbids the socket, for example by its content security policy. We report that to
       // the machine as a failed connection.

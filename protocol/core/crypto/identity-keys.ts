@@ -1,6 +1,7 @@
-// A persistent identity has two signing keys, which derive from one seed. ML-DSA signs whatever must resist a
-// quantum computer. Ed25519 makes the compact signatures of frames that are too small and too
-// frequent for that. Both public keys travel as one byte string, and the peer id commits to it:
+// A persistent identity has two signing keys, which derive from one seed. ML-DSA signs whatever
+// must resist a quantum computer. Ed25519 makes the compact signatures of frames that are too small
+// and too frequent for that. Both public keys travel as one byte string, and the peer id commits to
+// it:
 //
 //   header      kind 1 ‖ Ed25519 key 32
 //   public key  header ‖ ML-DSA key 1952

@@ -11,7 +11,16 @@ import { ML_KEM_SEED_BYTES, MLKEM, mixedKem, nativeMlKem, pureMlKem } from './hy
 import { identitySignatures } from './identity-keys.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { type Aead, type Backend, type MlDsa, PROBE, type Suite } from './suite.ts'
-import { CHACHA, GCM, MLDSA, nativeAead, nativeHash, nativeKem, nativeMlDsa, XWING } from './webcrypto.ts'
+import {
+  CHACHA,
+  GCM,
+  MLDSA,
+  nativeAead,
+  nativeHash,
+  nativeKem,
+  nativeMlDsa,
+  XWING,
+} from './webcrypto.ts'
 
 export interface SuiteOptions {
   readonly subtle: Subtle | undefined
@@ -69,9 +78,9 @@ function backendOf(native: object | undefined): Backend {
 }
 
 /**
- * Asks the platform what it supports, or tries each algorithm if it cannot say. The trials do not
- * delay a browser: one without `supports` refuses the new algorithms at once, and importing a public
- * key computes nothing.
+ * Asks the platform what it supports, or tries each algorithm if it cannot say. A browser that is
+ * too old to say has none of the new algorithms, so it only imports two public keys, which computes
+ * nothing.
  */
 async function findNativeAlgorithms(subtle: Subtle, { supports, random }: SuiteOptions) {
   async function has(algorithm: string | object, trial: () => unknown, operation = 'importKey') {
@@ -86,6 +95,10 @@ async function findNativeAlgorithms(subtle: Subtle, { supports, random }: SuiteO
   const hasCurve = (name: string) =>
     has(name, () => subtle.importKey('raw', PROBE, name, true, name === 'X25519' ? [] : ['verify']))
 
+  // `getPublicKey` belongs to the same extension of WebCrypto as the new algorithms.
+  const hasNew: typeof has = async (...question) =>
+    subtle.getPublicKey !== undefined && has(...question)
+
   const aead = nativeAead(subtle, CHACHA)
   const xWing = nativeKem(subtle)
   const mlDsa = nativeMlDsa(subtle)
@@ -96,10 +109,10 @@ async function findNativeAlgorithms(subtle: Subtle, { supports, random }: SuiteO
   const [hasEd25519, hasX25519, hasXWing, hasMlKem, hasAead, hasMlDsa] = await Promise.all([
     hasCurve('Ed25519'),
     hasCurve('X25519'),
-    has(XWING, () => xWing.keyPair(PROBE)),
-    has(MLKEM, () => nativeMlKem(subtle).keyPair(new Uint8Array(ML_KEM_SEED_BYTES))),
-    has(CHACHA, () => aead.key(PROBE)),
-    has({ name: MLDSA, context: PROBE }, trySigning, 'sign'),
+    hasNew(XWING, () => xWing.keyPair(PROBE)),
+    hasNew(MLKEM, () => nativeMlKem(subtle).keyPair(new Uint8Array(ML_KEM_SEED_BYTES))),
+    hasNew(CHACHA, () => aead.key(PROBE)),
+    hasNew({ name: MLDSA, context: PROBE }, trySigning, 'sign'),
   ])
   const mlKem = hasMlKem ? nativeMlKem(subtle) : pureMlKem(random)
 

@@ -152,8 +152,14 @@ it('the pass request of an ephemeral identity has its preimage and a compact sig
 
 it('the key and the signature of an ephemeral identity match their documented layout', async () => {
   // The first test vector of RFC 8032.
-  const seed = Buffer.from('9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60', 'hex')
-  const ed25519Key = Buffer.from('d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a', 'hex')
+  const seed = Buffer.from(
+    '9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60',
+    'hex',
+  )
+  const ed25519Key = Buffer.from(
+    'd75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a',
+    'hex',
+  )
 
   const ephemeral = await signatures.signingKey(new Uint8Array(seed), 'ephemeral')
   const header = Buffer.concat([Uint8Array.of(0), ed25519Key])

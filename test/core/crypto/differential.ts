@@ -38,7 +38,12 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
   await compareCipher('gcm', one, other, findings)
 }
 
-async function compareCipher(cipher: 'aead' | 'gcm', one: Suite, other: Suite, findings: Findings): Promise<void> {
+async function compareCipher(
+  cipher: 'aead' | 'gcm',
+  one: Suite,
+  other: Suite,
+  findings: Findings,
+): Promise<void> {
   const [bytes, nonce, aad] = [one.random(32), one.random(12), one.random(20)]
   const key = await other[cipher].key(bytes)
 

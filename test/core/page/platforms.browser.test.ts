@@ -64,19 +64,6 @@ it('a page on plain HTTP can send a file, and is told why it cannot use a room p
   ).toMatch(/^unsupported: room passwords need crypto.subtle/)
 })
 
-it('a stored identity requests ML-DSA without waiting for the other code that it needs', async () => {
-  const page = await browser.page()
-  const requested: string[] = []
-
-  // These scripts never arrive.
-  await page.route(/waypost-.*\.js/, (route) => void requested.push(route.request().url()))
-  await page.evaluate((url) => {
-    Object.assign(SubtleCrypto, { supports: (_: string, name: unknown) => /^\w+25519$/.test(`${name}`) })
-    void sdk.connect(url, { identity: 'ada', token: () => 'a token' })
-  }, edge.url)
-  await expect.poll(() => requested.join()).toContain('noble')
-})
-
 it('each call names the API that it needs and the browser lacks', async () => {
   const page = await browser.page()
   const connecting = `sdk.connect('${edge.url}')`
@@ -161,8 +148,8 @@ it('a browser without post-quantum algorithms loads them and the code for identi
   const page = await browser.page()
   await page.evaluate('delete SubtleCrypto.prototype.getPublicKey')
   const identityCode = page.waitForRequest(/identity-manager/)
-  const cryptography = page.waitForRequest(/cryptography/)
-  await page.route(/cryptography/, (route) => identityCode.then(() => route.continue()))
+  const cryptography = page.waitForRequest(/noble/)
+  await page.route(/noble/, (route) => identityCode.then(() => route.continue()))
   await page.evaluate(async (url) => void (await sdk.connect(url, { identity: 'ada' })), edge.url)
   await cryptography
 })

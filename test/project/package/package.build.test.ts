@@ -133,9 +133,7 @@ describe('the package', () => {
     )
 
     // Miniflare is not imported, but required from a folder that the command chooses.
-    expect([...new Set(foreign), 'miniflare'].sort()).toEqual(
-      [...DEPENDENCIES, ...PEERS].sort(),
-    )
+    expect([...new Set(foreign), 'miniflare'].sort()).toEqual([...DEPENDENCIES, ...PEERS].sort())
   })
 
   it('has types that compile without `skipLibCheck`', () => {
