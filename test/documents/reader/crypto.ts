@@ -45,6 +45,9 @@ export function fieldsOf(bytes: Buffer) {
 const headerOf = (signingKey: Uint8Array) => signingKey.subarray(0, 33)
 const mlDsaKeyOf = (signingKey: Uint8Array) => signingKey.subarray(33)
 
+/** An ephemeral identity has zeros in place of an ML-DSA key, and signs with Ed25519. */
+const isEphemeral = (key: Uint8Array) => key[0] === 0 && zeros(1952).equals(mlDsaKeyOf(key))
+
 function signingKeys(seed: Uint8Array) {
   const expand = (label: string) =>
     createHmac('sha256', seed)
@@ -59,7 +62,11 @@ function signingKeys(seed: Uint8Array) {
 }
 
 export const memberId = (signingKey: Uint8Array) =>
-  sha256('waypost/1 peer id', headerOf(signingKey), sha256(mlDsaKeyOf(signingKey)))
+  sha256(
+    'waypost/1 peer id',
+    headerOf(signingKey),
+    isEphemeral(signingKey) ? zeros(32) : sha256(mlDsaKeyOf(signingKey)),
+  )
 export const documentId = (creator: Uint8Array, salt: Uint8Array) =>
   sha256('waypost/1 document id', creator, salt)
 
@@ -118,16 +125,26 @@ export function memberOf(seed: Uint8Array) {
 
 export type Member = ReturnType<typeof memberOf>
 
-export const isSigned = (
+export function isSigned(
   key: Uint8Array,
   context: string,
   message: Uint8Array,
   signature: Uint8Array,
-) =>
-  signature.length === 3309 &&
-  ml_dsa65.verify(signature, join(headerOf(key), message), mlDsaKeyOf(key), {
-    context: join(context),
-  })
+) {
+  if (signature.length !== 3309) {
+    return false
+  }
+
+  if (!isEphemeral(key)) {
+    return ml_dsa65.verify(signature, join(headerOf(key), message), mlDsaKeyOf(key), {
+      context: join(context),
+    })
+  }
+
+  const signed = join(uint(1, context.length), context, uint(1, 0xff), headerOf(key), message)
+  const isPadded = zeros(3245).equals(signature.subarray(64))
+  return isPadded && ed25519.verify(signature.subarray(0, 64), signed, key.subarray(1, 33))
+}
 
 export const unseal = (readKey: Uint8Array, use: string, sealed: Buffer) =>
   chacha20poly1305(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(
