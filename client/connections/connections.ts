@@ -4,7 +4,6 @@
 // The *pool* opens and closes direct links. A *circuit* is a link that a third peer forwards. An
 // *overlay* is a mesh of links among the peers that joined the same name.
 
-import { createRepeater } from '../../protocol/connections/error-correction.ts'
 import {
   type OverlayFrame,
   toEndpointKey,
@@ -98,7 +97,6 @@ export class Connections {
     getLinkTuning(this.host).configure({
       ...this.settings,
       redundancy: isSlow ? 'off' : redundancy,
-      repeater: errorCorrection === 'on' && !isSlow ? createRepeater : undefined,
       shaper: this.traffic.shaper,
     })
   }

@@ -10,7 +10,7 @@ import {
   SETTING_RANGES,
 } from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { PATH_SILENCE_MAX_MS } from '../../protocol/core/link/limits.ts'
+import { PATH_PING_MS } from '../../protocol/core/link/limits.ts'
 import { checkChoice, checkOptions } from '../core/index.ts'
 
 /** In each pair, the first setting must not exceed the second. */
@@ -60,9 +60,9 @@ export function applySettings(
   }
 
   // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
-  if (merged.suspectMs < merged.pingIntervalMs + PATH_SILENCE_MAX_MS) {
+  if (merged.suspectMs < merged.pingIntervalMs + PATH_PING_MS) {
     throw new RangeError(
-      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MAX_MS}`,
+      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_PING_MS}`,
     )
   }
 

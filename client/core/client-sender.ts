@@ -147,7 +147,7 @@ export class ClientSender implements ChannelOwner {
     // Features have links of their own, to peers that share no room with the application. Those
     // links are not visible, and the application must not use them. A feature's room or circuit can
     // also keep the link to a former member alive, which must not prolong that member's access.
-    return link?.isVisible && !link.rights.hasLostAccess ? link : undefined
+    return link?.isVisible && !link.hasLostAccess ? link : undefined
   }
 
   /** Returns the peer id of the user's most recent link. */

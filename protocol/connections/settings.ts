@@ -8,7 +8,7 @@
 // the whole link between two peers that have no other path to each other.
 
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../core/link/limits.ts'
-import { PATH_PING_MS } from '../core/link/ping-schedule.ts'
+import { PATH_PING_MS } from '../core/link/limits.ts'
 
 /** The settings that have a fixed set of values. The first one is the default. */
 export const CHOICES = {

@@ -4,10 +4,9 @@
 import type { Resources } from '../support/released.ts'
 
 export const LINK: Resources = [
-  'bytesInFlight',
-  { '#sendingLanes.*': ['waitingMessages', 'inFlight', { timer: ['dueAtMs'] }] },
-  { '#incoming': ['#pendingAcks', { '#unread.*': ['bytes'] }] },
-  { '#incoming.#receiving.lanes.*': ['#reorderBuffer', '#reorderBytes', '#awaitingVerdict'] },
+  'waitingMessages',
+  'unsettledBytes',
+  { '#options.received.lanes.*': ['#early', '#earlyBytes', '#awaitingVerdict', '#unreadBytes'] },
 ]
 
 export const STREAMS: Resources = [
@@ -23,27 +22,6 @@ export const SEND_QUEUE: Resources = [
   '#reliableMemoryBytes',
 ]
 
-export const KEY_EXCHANGE: Resources = [
-  { '#handshakes': ['#answers'] },
-  { '#paths': ['all'] },
-  { '#joins': ['#outgoing', '#incoming'] },
-]
-
-export const ROOM_OUTBOX: Resources = [
-  '#unsettledSends',
-  '#awaitingEdgeCount',
-  '#offlineSends',
-  '#ackDeadlines',
-  { '#logWriter': ['#attempts', '#attemptBytes'] },
-  { '#sequences.*': ['retained'] },
-  { '#members.*': ['pendingBytes'] },
-]
-
-export const ROOM_INBOX: Resources = [
-  '#waitingSinceMs',
-  { '#senders.*.sequences.*': ['#waitingBytes', '#waitingByNumber'] },
-]
-
 export const MEMBERSHIP: Resources = [
   { '#held': ['#bySender', '#bytes'] },
   { '#joinWait': ['#awaited'] },
@@ -57,24 +35,21 @@ const CHANNELS: Resources = [
   { '#requests': ['#outgoing', '#incoming'] },
 ]
 
-const ROOM_DELIVERY: Resources = [
-  '#callsBySendId',
+const ROOM_TRANSPORT: Resources = [
+  '#calls',
   '#linkSends',
-  { '#frames': ['#opening', '#attemptsByToken'] },
-  { '#outbox': ROOM_OUTBOX },
+  '#waiting',
+  { '#outbox': ['#pending', '#submitted'] },
+  { '#keys': ['#wishes'] },
+  { '#senders.*': ['opening', 'openingBytes', { inbox: ['opening', '#added', '#heldBytes'] }] },
 ]
 
-const PEER_LINK: Resources = [
-  { '#deliveries': ['#pending'] },
-  { '#machine': ['bytesInFlight', { '#incoming.#unread.*': ['bytes'] }] },
-  { '#secure': ['#heldRecords', '#heldBytes', '#decryptingBytes'] },
-]
+const PEER_LINK: Resources = [{ '#machine': LINK, '#secure': ['#openingBytes'] }]
 
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
   { rooms: ['#leaving'] },
-  { 'rooms.views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
-  { 'rooms.views.*.receiver.#inbox.#machine': ROOM_INBOX },
+  { 'rooms.views.*': [{ channels: CHANNELS, transport: ROOM_TRANSPORT, '#machine': MEMBERSHIP }] },
   { 'rooms.all.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },

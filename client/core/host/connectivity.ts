@@ -26,13 +26,7 @@ export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Conn
     get hasTraversableNat() {
       return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
     },
-    async rtcConfiguration() {
-      const direct = await links.loadDirect()
-
-      // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot
-      // reveal the address of a `relayOnly` client.
-      return direct?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' }
-    },
+    rtcConfiguration: () => links.ensureDirect().rtcConfiguration(),
     get usesEdgeTurn() {
       return links.direct?.turn !== undefined
     },

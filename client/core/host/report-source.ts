@@ -10,7 +10,7 @@ import type { LinkSample } from '../client-features.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions } from '../extensions.ts'
-import type { DeliveryCounts } from '../link/errors.ts'
+import type { DeliveryCounts } from '../link/peer-link.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { Tracer } from '../tracer.ts'
 import { ensureMeter, listLinksByRoom, type RoomLinks } from './link-measurements.ts'
@@ -98,6 +98,6 @@ function getPath({ links }: WaypostClient, link: PeerLink): LinkVia | undefined 
   }
 
   // Only an open direct connection has this timestamp.
-  const isDirectOpen = links.direct?.receivedAtMs(link) !== undefined
+  const isDirectOpen = link.directAliveAtMs !== undefined
   return isDirectOpen ? 'direct' : 'relay'
 }

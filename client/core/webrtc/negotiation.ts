@@ -18,7 +18,7 @@ import type {
   NegotiationInput,
 } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
-import type { FrameOf } from '../../../protocol/core/wire/frames.ts'
+import type { SignalOf } from '../../../protocol/core/wire/signal-frames.ts'
 import { encodeSignal, tryDecodeSignal } from '../../../protocol/core/wire/signal-frames.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
@@ -141,7 +141,7 @@ export class Negotiation {
     }
   }
 
-  #receiveOffer(offer: FrameOf<'offer'>): void {
+  #receiveOffer(offer: SignalOf<'offer'>): void {
     // The machine declines an offer that we don't want. One that we do want must first pass two
     // checks: our connector must support it, and the profiles must not tell us to skip the attempt.
     if (!this.#wouldDecline) {

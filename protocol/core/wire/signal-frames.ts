@@ -20,6 +20,8 @@ const FRAMES = t.union(SIGNAL_LAYOUTS, { first: 0x40 })
 
 export type SignalFrame = t.Infer<typeof FRAMES>
 
+export type SignalOf<Kind extends SignalFrame['kind']> = Extract<SignalFrame, { kind: Kind }>
+
 export function encodeSignal(frame: SignalFrame): Uint8Array<ArrayBuffer> {
   return t.encode(FRAMES, frame)
 }

@@ -19,7 +19,7 @@
 import { earliest, hasPassed } from '../../base/deadlines.ts'
 import { type Machine, randomU32 } from '../../base/machine-interface.ts'
 import { FULL_BUCKET, take } from '../../base/token-bucket.ts'
-import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
+import type { SignalOf, SignalFrame } from '../../wire/signal-frames.ts'
 import { OutgoingSignals } from './outgoing-signals.ts'
 import {
   ATTEMPT_RETRY_MAX_MS,
@@ -442,7 +442,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   /** Answers an offer. An offer with a new connection id replaces our current connection. */
-  #onOffer(offer: FrameOf<'offer'>, nowMs: number): void {
+  #onOffer(offer: SignalOf<'offer'>, nowMs: number): void {
     if (this.#closedIds.includes(offer.connection)) {
       return this.#dropStale()
     }
@@ -482,7 +482,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
    * Handles another offer for the current connection. It is either a duplicate, an ICE restart, or
    * an offer that was sent at the same time as ours.
    */
-  #onFurtherOffer(connection: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
+  #onFurtherOffer(connection: Connection, offer: SignalOf<'offer'>, nowMs: number): void {
     const { signals } = connection
     if (signals.isAnswerRound(offer.round)) {
       return signals.resendAnswer(nowMs)
@@ -505,7 +505,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#acceptOffer(connection, offer)
   }
 
-  #acceptOffer(connection: Connection, offer: FrameOf<'offer'>): void {
+  #acceptOffer(connection: Connection, offer: SignalOf<'offer'>): void {
     const { round, sdp } = offer
 
     connection.hasPeerDescription = true

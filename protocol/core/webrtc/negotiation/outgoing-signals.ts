@@ -6,7 +6,7 @@
 // the round has begun, and our candidates must not be sent before it.
 
 import { earliest } from '../../base/deadlines.ts'
-import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
+import type { SignalOf, SignalFrame } from '../../wire/signal-frames.ts'
 import type { Description } from './types.ts'
 
 /**
@@ -34,7 +34,7 @@ type DescriptionState<Kind extends 'offer' | 'answer'> =
   /** The browser is still creating it. */
   | { readonly kind: 'creating'; readonly round: number }
   /** We have sent it in this frame, whose `kind` is 'offer' or 'answer'. */
-  | FrameOf<Kind>
+  | SignalOf<Kind>
 
 export class OutgoingSignals {
   readonly #connectionNumber: number

@@ -7,7 +7,7 @@
 import type { DropReason } from '../../base/drops.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import type { DeclineReason } from '../../wire/frame-registry.ts'
-import type { SignalFrame } from '../../wire/frames.ts'
+import type { SignalFrame } from '../../wire/signal-frames.ts'
 import type { SkipReason } from '../paths/profile.ts'
 
 export type IceState = 'connected' | 'disconnected' | 'failed' | 'closed'
