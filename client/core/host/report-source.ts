@@ -84,7 +84,7 @@ export function createReportSource(waypost: Waypost, edgeHandler: string): Repor
 function installMonitor(client: WaypostClient, watcher: ReportWatcher): void {
   const pathChanged = (link: PeerLink) => {
     ensureMeter(link, client)
-    watcher.pathChanged(link.connectionId, getPath(client, link))
+    watcher.pathChanged(link.connectionId, getPath(link))
     watcher.sampleLink(link)
   }
 
@@ -92,7 +92,7 @@ function installMonitor(client: WaypostClient, watcher: ReportWatcher): void {
   client.links.all.forEach(pathChanged)
 }
 
-function getPath({ links }: WaypostClient, link: PeerLink): LinkVia | undefined {
+function getPath(link: PeerLink): LinkVia | undefined {
   if (!link.isReachable || link.isClosed) {
     return undefined
   }
