@@ -92,7 +92,7 @@ export class Member {
       return this.onFrame(frame)
     }
 
-    if (type === FRAME.refusal || type === FRAME.undeliverable) {
+    if (type === FRAME.refusal) {
       throw new Error(`the room refused a frame: ${JSON.stringify(decode(frame))}`)
     }
 

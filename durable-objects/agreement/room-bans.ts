@@ -26,7 +26,6 @@ export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | und
 
 /**
  * Returns the room's ban enforcement, or undefined if the edge does not enforce bans in this room.
- * A room without ban enforcement never touches storage.
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   // The object's name is the network, a separator, and the room's name.

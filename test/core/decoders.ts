@@ -25,7 +25,6 @@ import { readPosition } from '../../protocol/core/room/delivery/messages.ts'
 import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
 import { KEY_MESSAGE } from '../../protocol/core/room/key/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
-import { unpackEndpoint } from '../../protocol/core/room/server/log-entry.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
   readAuth,
@@ -74,7 +73,6 @@ export const decoders: Decoders = {
   'protocol/core/link/datagrams.ts': {
     datagram: (bytes) => unpackDatagram(bytes, undefined).data,
   },
-  'protocol/core/room/server/log-entry.ts': { unpackEndpoint },
   'protocol/core/room/delivery/logged-message.ts': { decodeLogged },
   'protocol/core/room/delivery/messages.ts': {
     position: (bytes) => readPosition(decodeCbor(bytes)[0]),

@@ -56,7 +56,6 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/identity/storage/entry-encryption.ts',
     'protocol/core/identity/storage/passphrase-encryption.ts',
     'protocol/core/room/server/member.ts',
-    'protocol/core/room/server/shares.ts',
     'protocol/dht/key-space.ts#parseShardName',
     'protocol/mail/crypto/session.ts',
     'protocol/mail/crypto/stored-prekeys.ts',

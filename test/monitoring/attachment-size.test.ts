@@ -10,7 +10,7 @@ import {
   CREDENTIALS_BYTES_MAX,
   METADATA_BYTES_MAX,
   NOTE_LENGTH_MAX,
-  SHARE_BYTES_MAX,
+  SAVED_TAIL_BYTES_MAX,
 } from '../../protocol/core/room/server/limits.ts'
 import { newMember, packMember } from '../../protocol/core/room/server/member.ts'
 import { REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
@@ -22,7 +22,6 @@ import {
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { encodeNote } from '../../protocol/monitoring/room-state.ts'
-import { member } from '../core/room/client/fake-room.ts'
 import { idOf } from './summaries.ts'
 
 /** The platform throws if an attachment is larger. */
@@ -88,12 +87,22 @@ it('the largest note stays within its part of an attachment', () => {
 })
 
 it('the largest record, note and lease fit into one attachment', () => {
-  const record = packMember({
-    ...newMember(member(1), NOW_MS),
+  const listing = {
+    address: LARGE,
+    peer: idOf(1),
+    session: new Uint8Array(16),
+    state: 'connected',
+    sinceMs: NOW_MS,
+    changedAtMs: NOW_MS,
+    mark: { number: LARGE, seenAtMs: NOW_MS },
     credentials: new Uint8Array(CREDENTIALS_BYTES_MAX),
     metadata: new Uint8Array(ORIGIN_BYTES + METADATA_BYTES_MAX),
-    encodedShare: new Uint8Array(SHARE_BYTES_MAX),
-  })
+  } as const
+
+  // No saved tail is longer than this one, which is packed without the limit.
+  const member = newMember(listing, NOW_MS)
+  member.tail.push({ atMs: NOW_MS, frame: new Uint8Array(SAVED_TAIL_BYTES_MAX) })
+  const record = packMember(member, Number.MAX_SAFE_INTEGER)
 
   // One character beyond Latin-1 makes V8 store two bytes for each.
   const user = '€'.padEnd(USER_BYTES_MAX)

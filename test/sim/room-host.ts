@@ -1,5 +1,5 @@
 // Runs the unchanged room machine in memory, with plain values in place of a Durable Object's
-// sockets and attachments. Both the simulator and the room's tests use this host.
+// sockets, attachments and storage.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
@@ -46,6 +46,11 @@ interface Connection {
 
 export class RoomHost implements MemberDirectory {
   readonly drops = new DropCounts()
+  readonly rows = new Map<number, Uint8Array>()
+  /** Counts writes, deletions and alarms, as Cloudflare does. */
+  rowsWritten = 0
+  hasStorage = false
+  alarmAtMs: number | undefined
   readonly #config: RoomConfig
   readonly #connections = new Map<RoomSocketPort, Connection>()
   readonly #bySlot = new Map<number, Connection>()
@@ -110,8 +115,11 @@ export class RoomHost implements MemberDirectory {
     this.#receive(input, nowMs)
   }
 
-  get awakeUntilMs(): number {
-    return this.#machine.awakeUntilMs
+  fireAlarmIfDue(nowMs: number): void {
+    if (this.alarmAtMs !== undefined && this.alarmAtMs <= nowMs) {
+      this.alarmAtMs = undefined
+      this.#receive({ kind: 'alarm' }, nowMs)
+    }
   }
 
   /** Evicts the object from memory and restores it, using only what the machine has saved. */
@@ -129,8 +137,8 @@ export class RoomHost implements MemberDirectory {
   }
 
   /**
-   * Simulates a crash of the object. Every socket breaks without a close frame, and the room
-   * becomes empty.
+   * Simulates a crash of the object. Every socket breaks without a close frame, and only the
+   * storage remains.
    */
   crash(): RoomSocketPort[] {
     const broken = [...this.#connections.keys()]
@@ -172,7 +180,7 @@ export class RoomHost implements MemberDirectory {
     return this.#findConnection(member)?.unreadBytes ?? 0
   }
 
-  getAccessFrame(): Uint8Array {
+  getAccessFrame(_member: Member): Uint8Array {
     return NO_BYTES
   }
 
@@ -182,6 +190,10 @@ export class RoomHost implements MemberDirectory {
 
   getIpHash(): string {
     return ''
+  }
+
+  loadAbsent(): Member[] {
+    return [...this.rows.values()].map((record) => unpackMember(record) as Member)
   }
 
   #receive(input: RoomInput, nowMs: number, joining?: RoomSocketPort): void {
@@ -250,11 +262,31 @@ export class RoomHost implements MemberDirectory {
       case 'save': {
         const connection = this.#findConnection(effect.member)
         if (connection !== undefined) {
-          connection.attachment = packMember(effect.member, connection.attachment)
+          connection.attachment = packMember(effect.member)
         }
 
         return
       }
+
+      case 'putRow':
+        this.rows.set(effect.address, effect.record)
+        this.hasStorage = true
+        this.rowsWritten++
+        return
+
+      case 'deleteRow':
+        this.rows.delete(effect.address)
+        this.rowsWritten++
+        return
+
+      case 'setAlarm':
+        this.alarmAtMs = effect.atMs
+        this.rowsWritten++
+        return
+
+      case 'clearStorage':
+        this.hasStorage = this.rows.size > 0
+        return
 
       case 'drop':
         return this.drops.count(effect.reason)

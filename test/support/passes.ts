@@ -12,7 +12,6 @@ import { mintPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { isEphemeral } from '../../protocol/core/crypto/identity-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { type Hash, SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -32,7 +31,6 @@ export interface TestPass {
 
 const subtle = crypto.subtle as unknown as Subtle
 export const hash = nativeHash(subtle)
-export const sessionSuite = { hash, ed25519: nativeEd25519(subtle) }
 const keysBySecret = new Map<string, EdgeKeys>()
 
 export async function passFor(subject: Uint8Array, options: TestPass = {}): Promise<string> {

@@ -106,7 +106,7 @@ describe('a peer that an administrator has banned', () => {
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
       expect(await refusedFor(mallory)).toMatchObject({ code: 'blacklisted', closed: BLACKLISTED })
       clock.mockRestore()
-      expect((await alice.next('left')).reason).toBe('revoked')
+      await alice.nextMember('revoked')
       const again = await MailSocket.owner(owner)
       expect(await again.closing()).toMatchObject(BLACKLISTED)
     }))
@@ -131,7 +131,7 @@ describe('a peer that an administrator has banned', () => {
     }
 
     expect(await mallory.closing()).toMatchObject(BLACKLISTED)
-    expect((await alice.next('left')).reason).toBe('revoked')
+    await alice.nextMember('revoked')
     await (await MailSocket.owner(owner)).next('ready')
   })
 

@@ -167,7 +167,7 @@ it('a full network admits only peers that already have a pass, and issues new pa
       const visitor = createJoinFrame(await derivePeerId(hash, key.publicKey))
       const { body } = await passRequest(
         'capped',
-        roomSocketBinding('a', await deriveSessionId(suite, visitor.peer, visitor.session)),
+        roomSocketBinding('a', await deriveSessionId(suite.hash, visitor.peer, visitor.session)),
       )
       const answer = await upgrade(
         '/v1/rooms/a?network=capped',

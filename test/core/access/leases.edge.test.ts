@@ -6,7 +6,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { createJoinFrame, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
+import { createJoinFrame, newPeer, RoomSocket, returningFrom, upgrade } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
@@ -71,17 +71,16 @@ it('a member that is refused while it reconnects is revoked at once', async () =
     const bob = await connect('refused', join)
     const { address } = await bob.welcomed()
     bob.close(null)
-    await alice.next('reconnecting')
+    await alice.nextMember('reconnecting')
 
-    const { logId, position } = bob.view
-    const membership = { logId, position, term: 0, credentials: new Uint8Array() }
+    const membership = returningFrom(bob.view.positionMs)
     await connect('refused', { ...join, membership }, { rooms: ['another'] })
-    expect(await alice.next('left')).toMatchObject({ address, reason: 'revoked' })
+    expect(await alice.nextMember('revoked')).toMatchObject({ address })
   })
 })
 
 it('a stranger without a token wakes no room by claiming to reconnect', async () => {
-  const membership = { logId: 1, position: 1, term: 0, credentials: new Uint8Array() }
+  const membership = returningFrom(1)
   const join = { ...createJoinFrame(), membership }
   const getByName = vi.fn(() => ({ revoke: async () => {} }))
   const reconnectWith = (credentials: string) => {
@@ -105,7 +104,7 @@ it('a read-only member cannot append to the log', async () => {
   await deployedWith(CLOSED, async () => {
     const reader = await connect('stage', createJoinFrame(), { readOnly: ['stage'] })
     await reader.welcomed()
-    reader.send({ kind: 'append', token: 1, payload: utf8('hello') })
+    reader.send({ kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload: utf8('hello') })
     await reader.settled()
 
     expect(reader.frames.at(-1)).toMatchObject({ kind: 'refusal', code: 'not-allowed' })

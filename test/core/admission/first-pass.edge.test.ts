@@ -66,7 +66,7 @@ async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
       const proofOfWork = await proofOfWorkOf(answered, audience, peer)
       const socket = roomSocketBinding(
         room,
-        session ?? (await deriveSessionId(suite, peer, join.session)),
+        session ?? (await deriveSessionId(suite.hash, peer, join.session)),
       )
 
       return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))

@@ -46,7 +46,7 @@ describe('an unmodified partysocket', () => {
     )
     const { address } = await bob.next('welcome')
     expect((await bob.next('roster')).members.length).toBe(1)
-    const { member: joined } = await alice.next('joined')
+    const { member: joined } = await alice.next('member')
     expect(joined.address).toBe(address)
     alice.send({ kind: 'relay', address, payload: utf8('hello') })
     const heard = await bob.next('relay')
@@ -54,10 +54,9 @@ describe('an unmodified partysocket', () => {
     bob.send({ kind: 'broadcast', address: 0, payload: utf8('hello all') })
     expect((await alice.next('broadcast')).payload).toEqual(utf8('hello all'))
     alice.socket.close(1000)
-    expect(await bob.next('left')).toMatchObject({
-      kind: 'left',
+    expect((await bob.next('member')).member).toMatchObject({
       address: heard.address,
-      reason: 'closed',
+      state: 'closed',
     })
   })
 

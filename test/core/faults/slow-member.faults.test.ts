@@ -68,24 +68,20 @@ it('a slow member does not delay other members, and the edge queues only a limit
     waits.push(performance.now() - beganAtMs)
   }
 
-  expect(await alice.member.next('undeliverable')).toEqual({
-    kind: 'undeliverable',
-    address,
-    reason: 'slow',
-  })
-
-  // This message arrives after the room's responses to all chunks.
+  // The room has handled all chunks when this message returns. The slow member's own message then
+  // follows those that the room has taken.
   alice.member.send({ kind: 'relay', address: alice.address, payload: utf8('done') })
   await alice.member.next('relay')
-  const refused = alice.member.frames.filter(({ kind }) => kind === 'undeliverable').length
-  const taken = CHUNKS - refused
+  slow.readsAgain()
+  slow.send(encode({ kind: 'sweep' }))
+  await slow.until(() => relayed().some(({ kind }) => kind === 'swept'))
+
+  const chunks = () => relayed().filter((frame) => frame.kind === 'relay')
+  const taken = chunks().length
   expect(taken * CHUNK).toBeLessThanOrEqual(UNREAD_BYTES_MAX)
   expect(taken * CHUNK).toBeGreaterThan(UNREAD_BYTES_MAX - 3 * CHUNK)
   expect(Math.max(...waits)).toBeLessThan(1_000)
 
-  slow.readsAgain()
-  const chunks = () => relayed().filter((frame) => frame.kind === 'relay')
-  await slow.until(() => chunks().length === taken)
   expect(chunks().map(({ payload }) => payload[0])).toEqual(
     Array.from({ length: taken }, (_, n) => n),
   )

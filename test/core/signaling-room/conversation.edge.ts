@@ -14,7 +14,7 @@ export type Step =
   | { readonly does: 'text'; readonly who: number }
 
 export type FrameStep =
-  | { readonly says: 'relay' | 'signal'; readonly to: number; readonly bytes: number }
+  | { readonly says: 'relay'; readonly to: number; readonly bytes: number }
   | { readonly says: 'broadcast' | 'metadata'; readonly bytes: number }
   | { readonly says: 'sweep' | 'drained' }
 
@@ -130,7 +130,6 @@ export class Conversation {
   #frameOf(step: FrameStep): Frame {
     switch (step.says) {
       case 'relay':
-      case 'signal':
         return {
           kind: step.says,
           address: this.#addresses[step.to]!,

@@ -1,13 +1,13 @@
 // Tests that a room which is evicted from memory between frames behaves exactly like one that stays
 // in memory.
 
-import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
+import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import fc from 'fast-check'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { SHARE_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
+import { SAVED_TAIL_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
-import { allSettled, newPeer, RoomSocket } from '../../support/edge/socket.ts'
+import { allSettled, newPeer, RoomSocket, returningFrom } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { Conversation, type FrameStep, PEOPLE, type Step } from './conversation.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
@@ -28,7 +28,7 @@ const SCRIPT: readonly Step[] = [
   { does: 'join', who: 0, says: 5 },
   { does: 'join', who: 1, says: 0 },
   { does: 'send', who: 0, frames: [{ says: 'relay', to: 1, bytes: 10 }] },
-  { does: 'send', who: 1, frames: [{ says: 'signal', to: 0, bytes: 0 }] },
+  { does: 'send', who: 1, frames: [{ says: 'relay', to: 0, bytes: 0 }] },
   { does: 'join', who: 2, says: 1_024 },
   { does: 'send', who: 2, frames: [{ says: 'broadcast', bytes: 60_000 }] },
   {
@@ -58,7 +58,7 @@ const SCRIPT: readonly Step[] = [
 const who = fc.nat(PEOPLE - 1)
 const frame: fc.Arbitrary<FrameStep> = fc.oneof(
   fc.record({
-    says: fc.constantFrom('relay' as const, 'signal' as const),
+    says: fc.constant('relay' as const),
     to: who,
     bytes: fc.nat(50),
   }),
@@ -117,13 +117,12 @@ describe('hibernation', () => {
       for (const kind of [
         'welcome',
         'roster',
-        'joined',
-        'left',
+        'connected',
+        'reconnecting',
+        'closed',
         'metadata',
         'relay',
-        'signal',
         'broadcast',
-        'undeliverable',
         'refusal',
       ]) {
         expect(heard).toContain(kind)
@@ -164,12 +163,12 @@ describe('hibernation', () => {
       alice.sendBytes('ping')
       await alice.nextText()
       alice.send({ kind: 'sweep' })
-      expect(await alice.next('reconnecting')).toMatchObject({ address: bob.view.address })
+      expect(await alice.nextMember('reconnecting')).toMatchObject({ address: bob.view.address })
       expect(await bob.closing()).toMatchObject({ reason: 'vanished' })
     })
   })
 
-  it('keeps the log and the reconnecting members, even after the sender has left', async () => {
+  it('keeps the tails and the reconnecting members, even after the sender has left', async () => {
     const room = 'replayed'
     const [alice, bob, carol] = [
       await RoomSocket.join(room),
@@ -179,51 +178,26 @@ describe('hibernation', () => {
 
     await carol.welcomed()
     await allSettled([alice, bob])
-    const { logId, position, address = 0 } = bob.view
+    const { positionMs, address = 0 } = bob.view
     bob.close(CLOSE_RECONNECTING)
-    await carol.next('reconnecting')
+    await carol.nextMember('reconnecting')
     await evictDurableObject(roomObject(room))
 
-    // This nearly fills a share, so the attachment is about as large as the log can make it.
-    const payload = new Uint8Array(SHARE_BYTES_MAX - 1_000).fill(7)
-    alice.send({ kind: 'append', token: 1, payload })
+    const payload = new Uint8Array(SAVED_TAIL_BYTES_MAX - 100).fill(7)
+    alice.send({ kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload })
     await alice.next('appended')
     await evictDurableObject(roomObject(room))
 
-    const membership = { logId, position, term: 0, credentials: new Uint8Array() }
+    const membership = returningFrom(positionMs)
     const dave = await RoomSocket.join(room)
     await dave.welcomed()
     alice.close()
-    await carol.next('left')
+    await carol.nextMember('closed')
     await evictDurableObject(roomObject(room))
 
     const again = await RoomSocket.join(room, bob.peer, { secret: bob.secret, membership })
-    expect(await again.next('welcome')).toMatchObject({ resumed: true, logId, address })
+    expect(await again.next('welcome')).toMatchObject({ resumed: true, hasGap: false, address })
     expect((await again.next('logged')).payload).toEqual(payload)
-  })
-
-  it('does not reset the rate limit', async () => {
-    freezeClock()
-
-    // The burst allowance is eight messages, which is exactly what one round sends. A refusal
-    // therefore proves that the room remembers the earlier rounds.
-    await deployedWith({ ROOM_TOKENS_PER_SECOND: 4 }, async () => {
-      const alice = await RoomSocket.join('spender')
-      await alice.welcomed()
-      const bob = await RoomSocket.join('spender')
-      const { address } = await bob.welcomed()
-
-      for (let round = 0; round < 5; round++) {
-        for (let i = 0; i < 8; i++) {
-          alice.send({ kind: 'relay', address, payload: utf8('x') })
-        }
-
-        await bob.settled()
-        await evictDurableObject(roomObject('spender'))
-      }
-
-      expect(await alice.next('refusal')).toMatchObject({ code: 'rate-limited' })
-    })
   })
 
   it('does not stop the room from answering pings', async () => {
@@ -257,19 +231,69 @@ describe('hibernation', () => {
   })
 })
 
-describe('a busy room', () => {
-  it('writes nothing to storage and sets no alarm', async () => {
-    const stored = (room: string) =>
-      runInDurableObject(roomObject(room), async (_, state) => ({
-        bytes: state.storage.sql.databaseSize,
-        keys: [...(await state.storage.list()).keys()],
-        tables: state.storage.sql.exec('SELECT name FROM sqlite_master').toArray(),
-        alarm: await state.storage.getAlarm(),
-      }))
+describe('a room’s storage', () => {
+  const readStorage = (room: string) =>
+    runInDurableObject(roomObject(room), async (_, { storage }) => ({
+      bytes: storage.sql.databaseSize,
+      keys: [...(await storage.list()).keys()],
+      tables: storage.sql.exec('SELECT name FROM sqlite_master').toArray(),
+      alarm: await storage.getAlarm(),
+    }))
 
-    const untouched = await stored('nobody was ever here')
-    await deployedWith(UNLIMITED, () => run('busy', SCRIPT, true))
-    expect(await stored('busy')).toEqual(untouched)
-    expect(untouched).toMatchObject({ keys: [], alarm: null })
+  async function leaveTwoRows(room: string): Promise<void> {
+    const [alice, bob] = [await RoomSocket.join(room), await RoomSocket.join(room)]
+    await Promise.all([alice.welcomed(), bob.welcomed()])
+    bob.close()
+    await alice.nextMember('closed')
+    alice.close(CLOSE_RECONNECTING)
+    await alice.closing()
+  }
+
+  it('is untouched by a member that comes, appends and goes', async () => {
+    const alice = await RoomSocket.join('alone')
+    alice.send({ kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload: utf8('hello') })
+    await alice.next('appended')
+    alice.close()
+    await alice.closing()
+
+    expect(await readStorage('alone')).toEqual(await readStorage('nobody was ever here'))
+  })
+
+  it.each([[[]], [['ban/mallory']]])('is freed in an empty room, apart from %j', async (kept) => {
+    const clock = freezeClock()
+    const room = `emptied ${kept.length}`
+    await leaveTwoRows(room)
+    expect((await readStorage(room)).keys).toHaveLength(2)
+
+    await runInDurableObject(roomObject(room), (_, { storage }) => {
+      for (const key of kept) {
+        storage.kv.put(key, true)
+      }
+    })
+    await evictDurableObject(roomObject(room))
+    clock.advance(120_000)
+    await runDurableObjectAlarm(roomObject(room))
+
+    const untouched = await readStorage('nobody was ever here')
+    const expected = kept.length === 0 ? untouched : { keys: kept, alarm: null }
+    expect(await readStorage(room)).toMatchObject(expected)
+  })
+
+  it('is not needed for the room to work', async () => {
+    const [alice, bob] = [await RoomSocket.join('spent'), await RoomSocket.join('spent')]
+    await Promise.all([alice.welcomed(), bob.welcomed()])
+    const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+    await runInDurableObject(roomObject('spent'), (_, { storage }) => {
+      vi.spyOn(storage.kv, 'put').mockImplementation(() => {
+        throw new Error('no rows are left today')
+      })
+    })
+
+    bob.close(CLOSE_RECONNECTING)
+    await alice.nextMember('reconnecting')
+    const again = await RoomSocket.join('spent', bob.peer, { secret: bob.secret })
+
+    expect(await again.welcomed()).toMatchObject({ resumed: true })
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining('no rows are left today'))
   })
 })

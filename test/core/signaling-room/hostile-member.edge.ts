@@ -113,17 +113,18 @@ export class Hostile {
       address,
       peer: random.bytes(32),
       session: random.bytes(16),
-      joinPosition: 1,
-      connectedAtMs: 1,
+      state: 'closed' as const,
+      sinceMs: 1,
+      changedAtMs: 1,
+      mark: { number: address, seenAtMs: 1 },
       credentials: small,
       metadata: small,
     }
 
     return random.pick<() => Frame>([
       () => ({ kind: 'relay', address, payload: small }),
-      () => ({ kind: 'signal', address, payload: small }),
       () => ({ kind: 'broadcast', address, payload: small }),
-      () => ({ kind: 'append', token: address, payload: small }),
+      () => ({ kind: 'append', mark: member.mark, payload: small }),
       () => ({
         kind: 'metadata',
         address: 0,
@@ -142,12 +143,11 @@ export class Hostile {
         hello: small,
         metadata: small,
       }),
-      () => ({ kind: 'left', position: 1, address, reason: 'closed' }),
-      () => ({ kind: 'joined', member, hello: small }),
+      () => ({ kind: 'logged', atMs: 1, address, payload: small }),
+      () => ({ kind: 'member', member, hello: small }),
       () => ({ kind: 'roster', last: random.chance(0.5), members: [member, member] }),
       () => ({ kind: 'refusal', code: 'flooding', refusedType: 0, retryAfterMs: random.u32() }),
-      () => ({ kind: 'undeliverable', address, reason: 'gone' }),
-      () => ({ kind: 'candidates', connection: 1, candidates: ['candidate:1', ''] }),
+      () => ({ kind: 'awaiting', members: [member] }),
     ])()
   }
 

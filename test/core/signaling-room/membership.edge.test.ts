@@ -38,7 +38,7 @@ describe('a reconnecting peer', () => {
       clock.advance(60_000) // The same setting limits the new sockets per minute.
       await alice.settled()
       bob.close(null)
-      await Promise.all([alice.next('reconnecting'), bob.closing()])
+      await Promise.all([alice.nextMember('reconnecting'), bob.closing()])
 
       await expect((await connect()).welcomed()).rejects.toThrow('edge-busy')
       expect(await (await connect(join)).welcomed()).toMatchObject({ resumed: true })
@@ -63,8 +63,8 @@ describe('a reconnecting peer', () => {
     expect(alice.frames.map(({ kind }) => kind)).toEqual([
       'welcome',
       'roster',
-      'joined',
-      'returned',
+      'member',
+      'member',
     ])
 
     alice.send({ kind: 'relay', address, payload: utf8('hello again') })
@@ -83,7 +83,7 @@ describe('a reconnecting peer', () => {
     await bob.welcomed()
     await allSettled([alice, bob])
     expect(alice.frames.slice(3)).toMatchObject([
-      { kind: 'returned', member: { address, metadata: utf8('new') } },
+      { kind: 'member', member: { address, metadata: utf8('new') } },
     ])
   })
 
@@ -109,23 +109,17 @@ describe('a reconnecting peer', () => {
     expect((await second.next('relay')).payload).toEqual(utf8(`${after.address}`))
   })
 
-  it('does not receive frames that were addressed to the previous member in its slot', async () => {
+  it('does not receive frames that were addressed to a member that has left', async () => {
     const alice = await RoomSocket.join('slots')
     await alice.welcomed()
     const bob = await RoomSocket.join('slots')
     const { address } = await bob.welcomed()
     bob.close()
-    await alice.next('left')
+    await alice.nextMember('closed')
     const carol = await RoomSocket.join('slots')
     const after = await carol.welcomed()
-    expect(addressSlot(after.address)).toBe(addressSlot(address))
+    expect(addressSlot(after.address)).not.toBe(addressSlot(address))
     alice.send({ kind: 'relay', address, payload: utf8('for bob') })
-    expect(await alice.next('undeliverable')).toEqual({
-      kind: 'undeliverable',
-      address,
-      reason: 'gone',
-    })
-
     alice.send({ kind: 'relay', address: after.address, payload: utf8('for carol') })
     expect((await carol.next('relay')).payload).toEqual(utf8('for carol'))
   })
@@ -219,7 +213,7 @@ describe('a socket that a client closes', () => {
       const { address } = await bob.welcomed()
       bob.close(code, reason)
       expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
-      expect(await alice.next(code === 1000 ? 'left' : 'reconnecting')).toMatchObject({ address })
+      expect(await alice.nextMember(code === 1000 ? 'closed' : 'reconnecting')).toMatchObject({ address })
     },
   )
 })
@@ -247,14 +241,14 @@ describe('a member that stops pinging', () => {
         alice.send({ kind: 'sweep' })
         await alice.settled()
 
-        return alice.frames.some(({ kind }) => kind === 'reconnecting')
+        return alice.view.reconnecting.size > 0
       }
 
       expect(await isLostAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
       expect(await isLostAfter(2)).toBe(true)
 
       expect(await bob.closing()).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
-      expect(await alice.next('reconnecting')).toMatchObject({ address })
+      expect(await alice.nextMember('reconnecting')).toMatchObject({ address })
       expect(alice.closed).toBeUndefined()
     })
   })
@@ -266,7 +260,7 @@ describe('a member that stops pinging', () => {
       await ghost.welcomed()
       clock.advance(PRESENCE_TIMEOUT_MS + 50)
       const alice = await RoomSocket.join('ghost')
-      expect((await alice.welcomed()).roster).toMatchObject([{ connectedAtMs: 0 }])
+      expect((await alice.welcomed()).roster).toMatchObject([{ state: 'reconnecting' }])
       expect(await ghost.closing()).toMatchObject({ reason: 'vanished' })
     })
   })

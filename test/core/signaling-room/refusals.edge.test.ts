@@ -110,12 +110,18 @@ describe('refused upgrades', () => {
     expect(await refusedFor(more)).toEqual(fatal('too-large'))
   })
 
+  it.each([0, 15, 49])('an upgrade with a session secret of %i bytes is refused', async (bytes) => {
+    const join = createJoinFrame(newPeer(), { secret: new Uint8Array(bytes) })
+    const response = await upgrade('/v1/rooms/secret', await createSubprotocols(join))
+    expect(await refusedFor(RoomSocket.of(response))).toMatchObject({ code: 'bad-request' })
+  })
+
   it('an upgrade is refused if the room is full, until a member leaves', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 2 }, async () => {
       const [alice, bob] = await pair('full')
       expect(await refusedFor(await RoomSocket.join('full'))).toEqual(fatal('room-full'))
       bob.close()
-      await alice.next('left')
+      await alice.nextMember('closed')
       await (await RoomSocket.join('full')).welcomed()
     })
   })
@@ -144,8 +150,8 @@ describe('refused frames', () => {
     ['text instead of binary', 'hello', { code: 'malformed', refusedType: 0 }],
     [
       'a type that only the room may send',
-      Uint8Array.of(FRAME.left, 0, 0, 0, 1, 0, 0, 0, 0, 1),
-      { code: 'unexpected', refusedType: FRAME.left },
+      Uint8Array.of(FRAME.appended, 0, 0, 0, 1),
+      { code: 'unexpected', refusedType: FRAME.appended },
     ],
     [
       'too large',
@@ -216,7 +222,7 @@ describe('a member that ignores refusals', () => {
 
       expect(await bob.closing()).toEqual(fatal('flooding').closed)
       expect(bob.frames.at(-1)).toMatchObject({ kind: 'refusal', code: 'flooding' })
-      expect(await alice.next('reconnecting')).toMatchObject({ address })
+      expect(await alice.nextMember('reconnecting')).toMatchObject({ address })
     })
   })
 })

@@ -14,6 +14,7 @@ import {
   RoomSocket,
   upgrade,
 } from '../../support/edge/socket.ts'
+import { changesIn } from '../../sim/roster-view.ts'
 import { createSubprotocols } from '../../support/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 
@@ -44,7 +45,7 @@ describe('a room', () => {
     expect(roster).toMatchObject([
       { peer: alice.peer, session: await alice.session, metadata: utf8('alice') },
     ])
-    expect((await alice.next('joined')).member.peer).toEqual(bob.peer)
+    expect((await alice.nextMember('connected')).peer).toEqual(bob.peer)
   })
 
   it('selects the Waypost subprotocol without echoing the join data', async () => {
@@ -57,17 +58,15 @@ describe('a room', () => {
 
   it('relays a frame to one member, and names the sender', async () => {
     const [alice, bob, carol] = (await together('relay', 3)) as [RoomSocket, RoomSocket, RoomSocket]
-    for (const kind of ['relay', 'signal'] as const) {
-      alice.send({ kind, address: bob.view.address!, payload: utf8('hello') })
-      expect(await bob.next(kind)).toEqual({
-        kind,
-        address: alice.view.address!,
-        payload: utf8('hello'),
-      })
-    }
+    alice.send({ kind: 'relay', address: bob.view.address!, payload: utf8('hello') })
+    expect(await bob.next('relay')).toEqual({
+      kind: 'relay',
+      address: alice.view.address!,
+      payload: utf8('hello'),
+    })
 
     await allSettled([alice, bob, carol])
-    expect(carol.frames.some(({ kind }) => kind === 'relay' || kind === 'signal')).toBe(false)
+    expect(carol.frames.some(({ kind }) => kind === 'relay')).toBe(false)
   })
 
   it('sends changed metadata to all members, including those who join later', async () => {
@@ -148,7 +147,7 @@ describe('a room with fifty members', () => {
 
     await first!.settled()
     expect(first!.view.members.size).toBe(0)
-    expect(first!.frames.filter(({ kind }) => kind === 'left').length).toBe(49)
+    expect(changesIn(first!.frames, 'closed').length).toBe(49)
   })
 })
 
@@ -179,16 +178,16 @@ describe('a room with hundreds of members', () => {
       ])
       last.close()
       await Promise.all([
-        alice.next('left'),
-        ...crowd.map((member) => member.counted(FRAME.left, 1)),
+        alice.nextMember('closed'),
+        ...crowd.map((member) => member.counted(FRAME.member, CROWD - member.shown)),
       ])
       await alice.settled()
       expect(alice.view.members.size).toBe(CROWD - 2)
 
       // Each member learned about every other member exactly once, either from the roster or from a
-      // `joined` frame.
-      expect(new Set(crowd.map((member) => member.shown + member.count(FRAME.joined)))).toEqual(
-        new Set([CROWD - 1]),
+      // `member` frame. One more of those announced the leave.
+      expect(new Set(crowd.map((member) => member.shown + member.count(FRAME.member)))).toEqual(
+        new Set([CROWD]),
       )
     })
   })

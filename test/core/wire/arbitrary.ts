@@ -3,13 +3,10 @@
 
 import fc from 'fast-check'
 import {
-  DECLINE,
   FRAME,
   type FrameKind,
-  LEFT,
+  MEMBER_STATE,
   REFUSAL,
-  REJECTION,
-  UNDELIVERABLE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame, RosterMember } from '../../../protocol/core/wire/frames.ts'
 
@@ -23,12 +20,16 @@ const oneOf = <Name extends string>(table: Readonly<Record<Name, number>>) =>
 // Only well-formed text, because a lone surrogate has no UTF-8 encoding.
 const text = fc.string({ unit: 'grapheme', maxLength: 30 })
 
+const mark = fc.record({ number: u32, seenAtMs: u48 }, { noNullPrototype: true })
+
 export const member: fc.Arbitrary<RosterMember> = fc.record({
   address: u32,
   peer: exactly(32),
   session: exactly(16),
-  joinPosition: u32,
-  connectedAtMs: u48,
+  state: oneOf(MEMBER_STATE),
+  sinceMs: u48,
+  changedAtMs: u48,
+  mark,
   credentials: bytes,
   metadata: bytes,
 })
@@ -64,7 +65,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     session: exactly(16),
     hello: bytes,
     membership: fc.record(
-      { logId: u48, position: u32, term: u48, credentials: bytes },
+      { positionMs: u48, wantsReplay: fc.boolean(), mark, credentials: bytes },
       { noNullPrototype: true },
     ),
     metadata: bytes,
@@ -73,6 +74,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     kind: kind('welcome'),
     version: u8,
     resumed: fc.boolean(),
+    hasGap: fc.boolean(),
     greeted: fc.boolean(),
     address: u32,
     keepAliveMs: u32,
@@ -82,10 +84,8 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     tokensBurst: u32,
     bytesPerSecond: u32,
     bytesBurst: u32,
-    logId: u48,
-    position: u32,
-    joinPosition: u32,
-    connectedAtMs: u48,
+    openedAtMs: u48,
+    sinceMs: u48,
     nowMs: u48,
   }),
   roster: frame<'roster'>({
@@ -93,22 +93,13 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     last: fc.boolean(),
     members: fc.array(member, { maxLength: 4 }),
   }),
-  joined: frame<'joined'>({ kind: kind('joined'), member, hello: bytes }),
-  left: frame<'left'>({ kind: kind('left'), position: u32, address: u32, reason: oneOf(LEFT) }),
-  reconnecting: frame<'reconnecting'>({ kind: kind('reconnecting'), address: u32 }),
-  returned: frame<'returned'>({ kind: kind('returned'), member }),
+  member: frame<'member'>({ kind: kind('member'), member, hello: bytes }),
   awaiting: frame<'awaiting'>({
     kind: kind('awaiting'),
     members: fc.array(
       fc.record({ peer: exactly(32), session: exactly(16) }, { noNullPrototype: true }),
       { maxLength: 4 },
     ),
-  }),
-  revoked: frame<'revoked'>({
-    kind: kind('revoked'),
-    position: u32,
-    peer: exactly(32),
-    session: exactly(16),
   }),
   swept: frame<'swept'>({ kind: kind('swept'), nowMs: u48 }),
   metadata: frame<'metadata'>({ kind: kind('metadata'), address: u32, metadata: bytes }),
@@ -121,49 +112,9 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   access: frame<'access'>({ kind: kind('access'), session: exactly(16), denied: u8, user: text }),
   relay: frame<'relay'>({ kind: kind('relay'), address: u32, payload: bytes }),
   broadcast: frame<'broadcast'>({ kind: kind('broadcast'), address: u32, payload: bytes }),
-  append: frame<'append'>({ kind: kind('append'), token: u32, payload: bytes }),
-  appended: frame<'appended'>({ kind: kind('appended'), position: u32, token: u32 }),
-  logged: frame<'logged'>({ kind: kind('logged'), position: u32, address: u32, payload: bytes }),
-  undeliverable: frame<'undeliverable'>({
-    kind: kind('undeliverable'),
-    address: u32,
-    reason: oneOf(UNDELIVERABLE),
-  }),
-  signal: frame<'signal'>({ kind: kind('signal'), address: u32, payload: bytes }),
-  linkData: frame<'linkData'>({
-    kind: kind('linkData'),
-    epoch: u32,
-    lane: fc.constantFrom('messages', 'streams', 'service', 'replies'),
-    first: fc.boolean(),
-    last: fc.boolean(),
-    seq: u32,
-    base: u32,
-    fragment: bytes,
-  }),
-  linkAck: frame<'linkAck'>({
-    kind: kind('linkAck'),
-    epoch: u32,
-    lane: fc.constantFrom('messages', 'streams', 'service', 'replies'),
-    next: u32,
-    windowBytes: u32,
-    rejected: fc.array(
-      fc.record({ seq: u32, reason: oneOf(REJECTION) }, { noNullPrototype: true }),
-      {
-        maxLength: 3,
-      },
-    ),
-  }),
-  linkDatagram: frame<'linkDatagram'>({ kind: kind('linkDatagram'), data: bytes }),
-  linkPing: frame<'linkPing'>({ kind: kind('linkPing'), token: u32 }),
-  linkPong: frame<'linkPong'>({ kind: kind('linkPong'), token: u32 }),
-  offer: frame<'offer'>({ kind: kind('offer'), connection: u32, round: u32, sdp: text }),
-  answer: frame<'answer'>({ kind: kind('answer'), connection: u32, round: u32, sdp: text }),
-  candidates: frame<'candidates'>({
-    kind: kind('candidates'),
-    connection: u32,
-    candidates: fc.array(text, { maxLength: 4 }),
-  }),
-  decline: frame<'decline'>({ kind: kind('decline'), connection: u32, reason: oneOf(DECLINE) }),
+  append: frame<'append'>({ kind: kind('append'), mark, payload: bytes }),
+  appended: frame<'appended'>({ kind: kind('appended'), number: u32 }),
+  logged: frame<'logged'>({ kind: kind('logged'), atMs: u48, address: u32, payload: bytes }),
 }
 
 export const KINDS = Object.keys(FRAME) as FrameKind[]

@@ -14,9 +14,8 @@ import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   DECLINE,
   FRAME,
-  LEFT,
+  MEMBER_STATE,
   REFUSAL,
-  UNDELIVERABLE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { readPass } from '../../support/passes.ts'
@@ -81,8 +80,7 @@ describe('WIRE.md', () => {
 
   it.each([
     ['refusal', REFUSAL],
-    ['left', LEFT],
-    ['undeliverable', UNDELIVERABLE],
+    ['member', MEMBER_STATE],
     ['decline', DECLINE],
   ] as const)('lists every reason code of the %s frame', (frame, table) => {
     const listed = (tablesUnder(page).get(frame) ?? []).map(([number, name]) => [

@@ -9,6 +9,7 @@ import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   CLOSE_NORMAL,
   type FrameKind,
+  type MemberState,
   type RefusalCode,
   SESSION_BYTES,
   WIRE_VERSION,
@@ -22,7 +23,7 @@ import {
 } from '../../../protocol/core/wire/frames.ts'
 import { toHex } from '../../core/wire/notation.ts'
 import { describeMember, RosterView } from '../../sim/roster-view.ts'
-import { createSubprotocols, sessionSuite } from '../passes.ts'
+import { createSubprotocols, hash } from '../passes.ts'
 
 export interface CloseSeen {
   readonly code: number
@@ -63,6 +64,12 @@ export function createJoinFrame(
     ...(options.membership && { membership: options.membership }),
     metadata: options.metadata ?? new Uint8Array(),
   }
+}
+
+/** The part of a join with which a member returns that has read up to this time. */
+export function returningFrom(positionMs: number): NonNullable<JoinFrame['membership']> {
+  const mark = { number: 0, seenAtMs: 0 }
+  return { positionMs, wantsReplay: true, mark, credentials: new Uint8Array() }
 }
 
 export async function upgrade(path: string, offered?: readonly string[]): Promise<Response> {
@@ -116,7 +123,7 @@ export class RoomSocket {
 
   /** The session id that the other members see. */
   get session(): Promise<Uint8Array> {
-    return deriveSessionId(sessionSuite, this.peer, this.secret)
+    return deriveSessionId(hash, this.peer, this.secret)
   }
 
   static async join(
@@ -179,6 +186,16 @@ export class RoomSocket {
     }
   }
 
+  /** Returns the next listing with this state, like `next`. */
+  async nextMember(state: MemberState): Promise<RosterMember> {
+    for (;;) {
+      const { member } = await this.next('member')
+      if (member.state === state) {
+        return member
+      }
+    }
+  }
+
   async nextText(): Promise<string> {
     for (;;) {
       const text = this.texts.shift()
@@ -238,19 +255,13 @@ export class RoomSocket {
    */
   transcript(): string[] {
     return this.frames.map((frame) => {
-      // Leave out what derives from the clock, and the log's numbers, which restart in an empty
-      // room.
+      // Leave out what derives from the clock.
       if (frame.kind === 'welcome') {
-        const masked = { logId: 0, position: 0, joinPosition: 0, connectedAtMs: 0, nowMs: 0 }
-        return `welcome ${toHex(encode({ ...frame, ...masked }))}`
+        return `welcome ${toHex(encode({ ...frame, openedAtMs: 0, sinceMs: 0, nowMs: 0 }))}`
       }
 
-      if (frame.kind === 'joined' || frame.kind === 'returned') {
-        return `${frame.kind} ${describeMember(frame.member)}`
-      }
-
-      if (frame.kind === 'left') {
-        return `left ${frame.address} ${frame.reason}`
+      if (frame.kind === 'member') {
+        return `${frame.member.state} ${describeMember(frame.member)}`
       }
 
       if (frame.kind === 'swept' || frame.kind === 'pingWanted') {

@@ -187,7 +187,7 @@ const RECORD = t.record({
   version: t.u8,
   listing: rosterMember,
   details,
-  frames: t.list(t.record({ atMs: time, frame: t.sized(t.rest) })),
+  frames: t.list(t.record({ atMs: time, frame: t.sized(t.rest) }), { count: t.u16 }),
 })
 
 /** Enough for a record without metadata and tail, so that its buffer rarely has to grow. */

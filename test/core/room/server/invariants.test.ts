@@ -7,8 +7,8 @@ import { describe, expect, it } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
-import { REFUSAL_RATE } from '../../../../protocol/core/room/server/limits.ts'
-import { packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
+import { REFUSAL_RATE, SAVED_TAIL_BYTES_MAX } from '../../../../protocol/core/room/server/limits.ts'
+import { type Member, packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
 import { cases } from '../../../support/cases.ts'
 import { toHex } from '../../wire/notation.ts'
 import { expectAgreement, Person, Room } from './members.ts'
@@ -49,11 +49,15 @@ function expectFullCapacity(room: Room): void {
   )
   expect(room.present().length).toBe(newcomers.length)
   expectAgreement(room)
+
+  // Invariant 6.
+  room.crashes()
+  room.passes(300_000)
+  expect(room.host.hasStorage).toBe(false)
 }
 
 function fitsIntoAttachments({ host }: Room): boolean {
-  const largestShare = Math.max(...[...host.all()].map(({ encodedShare }) => encodedShare.length))
-  return host.count > 0 && host.awakeUntilMs === 0 && largestShare < 1_000
+  return [...host.all()].every(({ tail }) => tail.bytes <= SAVED_TAIL_BYTES_MAX)
 }
 
 /** Describes an effect as text, so that effects with different member objects can be compared. */
@@ -64,9 +68,8 @@ function described(effect: RoomEffect): string {
         return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
       }
 
-      // After an eviction, other members may hold the room's state.
       if (typeof value === 'object') {
-        return `${key} ${JSON.stringify(Object.entries({ ...value, encodedShare: 0, counters: 0 }).sort())}`
+        return `${key} ${(value as Member).address}`
       }
 
       return `${key} ${value}`
@@ -74,9 +77,10 @@ function described(effect: RoomEffect): string {
     .join(', ')
 }
 
-/** Leaves out the `save` effects, whose order depends on where the records are stored. */
+/** Leaves out how the room saves its state, which depends on what it has in memory. */
 function visible({ effects }: Room): string[] {
-  return effects.filter(({ kind }) => kind !== 'save').map(described)
+  const hidden = ['save', 'putRow', 'setAlarm', 'clearStorage']
+  return effects.filter(({ kind }) => !hidden.includes(kind)).map(described)
 }
 
 describe('under random sequences of actions', () => {
@@ -160,9 +164,11 @@ describe('under random sequences of actions', () => {
         for (const next of steps) {
           for (const conversation of conversationsOf) {
             conversation.take(next)
+
+            // An object hibernates only after ten idle seconds.
+            conversation.room.passes(10_000)
           }
 
-          // Without sockets, or with more entries than they hold, hibernation loses something.
           if (fitsIntoAttachments(evicted)) {
             evicted.host.evict()
           }
@@ -196,7 +202,7 @@ function paidBy(room: Room, person: Person): number | undefined {
 }
 
 function answersTo(person: Person): number {
-  return person.received.filter(({ kind }) => kind === 'refusal' || kind === 'undeliverable').length
+  return person.received.filter(({ kind }) => kind === 'refusal').length
 }
 
 describe('a stored member record', () => {

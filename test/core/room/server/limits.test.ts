@@ -61,21 +61,18 @@ describe('invalid frames', () => {
     expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0 }])
   })
 
-  it('a frame that only the room or a peer may send is refused as unexpected', () => {
+  it('a frame that only the room may send is refused as unexpected', () => {
     const { room, alice, bob } = two()
     const frames: Frame[] = [
-      { kind: 'left', position: 3, address: bob.address, reason: 'closed' },
+      { kind: 'logged', atMs: 3, address: bob.address, payload: utf8('forged') },
       {
-        kind: 'joined',
+        kind: 'member',
         member: room.memberOf(bob)!,
         hello: new Uint8Array(),
       },
       { kind: 'refusal', code: 'internal', refusedType: 0, retryAfterMs: 0 },
-      { kind: 'undeliverable', address: bob.address, reason: 'gone' },
       { kind: 'roster', last: true, members: [] },
       { kind: 'pass', pass: 'A'.repeat(84) },
-      { kind: 'linkPing', token: 1 },
-      { kind: 'offer', connection: 1, round: 1, sdp: '' },
       {
         kind: 'join',
         version: 1,
@@ -196,6 +193,18 @@ describe('a member that exceeds its rate limit', () => {
     expect(bob.takeFrames('broadcast').length).toBe(1)
   })
 
+  it('gains nothing from hibernation if its debt lasts longer than that takes', () => {
+    const { room, alice, bob } = two(new Room({ bytes: { perSecond: 1_000, burst: 60_000 } }))
+    const payload = new Uint8Array(25_000)
+    alice.sends({ kind: 'relay', address: bob.address, payload })
+    alice.sends({ kind: 'relay', address: bob.address, payload })
+    room.passes(10_000)
+    room.host.evict()
+
+    alice.sends({ kind: 'relay', address: bob.address, payload })
+    expect(bob.takeFrames('relay').length).toBe(2)
+  })
+
   it('loses its socket if it keeps flooding', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSAL_RATE.burst; i++) {
@@ -227,18 +236,12 @@ describe('a member that does not read its socket', () => {
     }
   }
 
-  it('is sent data only up to the limit, after which senders get an error', () => {
+  it('is sent data only up to the limit', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
     const bytes = bob.received.reduce((sum, frame) => sum + encode(frame).length, 0)
     expect(bytes).toBeLessThanOrEqual(UNREAD_BYTES_MAX)
     expect(bytes).toBeGreaterThan(UNREAD_BYTES_MAX - 65_536)
-    expect(alice.takeFrames('undeliverable')[0]).toEqual({
-      kind: 'undeliverable',
-      address: bob.address,
-      reason: 'slow',
-    })
-
     expect(room.host.drops.of('slow-receiver')).toBeGreaterThan(60)
   })
 
@@ -266,7 +269,7 @@ describe('a member that does not read its socket', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, UNREAD_BYTES_MAX)
     const carol = new Person('carol').joins(room)
-    expect(bob.takeFrames('joined').length).toBe(1)
+    expect(bob.takeFrames('member').length).toBe(1)
     const metadata = new Uint8Array(METADATA_BYTES_MAX)
     const needed = (UNREAD_BYTES_CEILING - UNREAD_BYTES_MAX) / METADATA_BYTES_MAX + 100
     for (let i = 0; i < needed; i++) {

@@ -1,484 +1,381 @@
-// The room's log: its order, its replay, its limits, and how it survives hibernation.
+// What a room remembers for the members that reconnect: each sender's tail, and those who have left.
 
 import { describe, expect, it, vi } from 'vitest'
+import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
   APPEND_BYTES_MAX,
   AWAITED_MAX,
   CONNECTIONS_OF_PEER_MAX,
-  LOG_BYTES_MAX,
+  LEFT_MEMBERS_MAX,
   LOG_RETENTION_MS,
   METADATA_BYTES_MAX,
-  SHARE_BYTES_MAX,
-  UNREAD_BYTES_CEILING,
+  ROOM_TAILS_BYTES_MAX,
+  SAVED_TAIL_BYTES_MAX,
+  TAIL_BYTES_MAX,
+  TIME_LEAD_MAX_MS,
 } from '../../../../protocol/core/room/server/limits.ts'
-import { packMember } from '../../../../protocol/core/room/server/member.ts'
 import { CLOSE_REVOKED } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../../protocol/core/wire/frames.ts'
-import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
+import { expectGone, Person, Room } from './members.ts'
 
-const UNLIMITED = {
-  tokens: { perSecond: 1e9, burst: 1e9 },
-  bytes: { perSecond: 1e9, burst: 4e9 },
-}
+const GENEROUS = { tokens: { perSecond: 1e6, burst: 1e6 }, bytes: { perSecond: 1e9, burst: 1e9 } }
 
 function meeting(room = new Room()) {
-  const [alice, bob, carol] = ['alice', 'bob', 'carol'].map((name) => new Person(name).joins(room))
-  return { room, alice: alice!, bob: bob!, carol: carol! }
+  const [alice, bob] = [new Person('alice').joins(room), new Person('bob').joins(room)]
+  return { room, alice, bob }
 }
 
-/** Returns the start of each logged payload that has arrived since the last call. */
-function textsOf(person: Person): string[] {
-  return person
-    .takeFrames('logged')
-    .map(({ payload }) => new TextDecoder().decode(payload).slice(0, 12))
+function anotherTabOf(person: Person): Person {
+  const tab = new Person('tab')
+  tab.peer.set(person.peer)
+  return tab.joins(person.room)
 }
+
+const welcomeOf = ({ received }: Person) => received.find((frame) => frame.kind === 'welcome')
+const loggedOf = ({ received }: Person) => received.filter((frame) => frame.kind === 'logged')
+const textsOf = (person: Person) =>
+  loggedOf(person).map(({ payload }) => new TextDecoder().decode(payload))
+const rosterOf = ({ received }: Person) =>
+  received.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
 
 describe('an appended frame', () => {
-  it('reaches the others, and is confirmed to its sender with the same position', () => {
-    const { alice, bob } = meeting()
-    alice.appends('hello', 7)
+  it('reaches the others and is confirmed, even if it repeats or is out of order', () => {
+    const { room, alice, bob } = meeting()
+    for (const number of [2, 2, 1]) {
+      alice.appends(`${number}`, number)
+    }
 
-    expect(alice.takeFrames('appended')).toEqual([{ kind: 'appended', position: 4, token: 7 }])
-    expect(bob.takeFrames('logged')).toMatchObject([{ position: 4, address: alice.address }])
+    expect(textsOf(bob)).toEqual(['2', '2', '1'])
+    expect(new Set(loggedOf(bob).map(({ atMs }) => atMs)).size).toBe(3)
+    expect(alice.takeFrames('appended').map(({ number }) => number)).toEqual([2, 2, 1])
+    expect(rosterOf(new Person('carol').joins(room))[0]?.mark.number).toBe(2)
   })
 
-  it('is refused if it is too large', () => {
-    const { alice, bob } = meeting()
+  it('is kept at the largest size, and refused beyond it', () => {
+    const { room, alice, bob } = meeting()
+    bob.breaks()
+    alice.appends('x'.repeat(APPEND_BYTES_MAX))
     alice.appends('x'.repeat(APPEND_BYTES_MAX + 1))
 
     expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'too-large' }])
+    expect(textsOf(bob.resumes(room)).map(({ length }) => length)).toEqual([APPEND_BYTES_MAX])
+  })
+
+  it('is refused without the right to send', () => {
+    const { room, alice, bob } = meeting()
+    vi.spyOn(room.host, 'maySend').mockReturnValue(false)
+    alice.appends('hello')
+
+    expect(alice.takeFrames('refusal')).toMatchObject([{ code: 'not-allowed' }])
     expect(textsOf(bob)).toEqual([])
   })
 
-  it('is limited to 256 KiB a second, so that one member cannot outrun the readers', () => {
-    const { room, alice, bob } = meeting()
-    for (let tenth = 0; tenth < 100; tenth++) {
-      alice.appends('x'.repeat(64_000))
-      room.nowMs += 100
-    }
-
-    expect(textsOf(bob).length * 64_000).toBeLessThan(12 * 256 * 1_024)
-  })
-
-  it('causes a few attachment writes, however large the room is', () => {
-    const room = new Room()
-    const people = Array.from({ length: 100 }, () => new Person('member').joins(room))
+  it('writes one attachment and no row', () => {
+    const { room, alice } = meeting()
     room.effects.length = 0
-    people[50]!.appends('hello')
+    alice.appends('hello')
 
     const saved = room.effects.flatMap((effect) => (effect.kind === 'save' ? [effect.member] : []))
-    expect(new Set(saved).size).toBeLessThanOrEqual(4)
+    expect(new Set(saved)).toEqual(new Set([room.memberOf(alice)]))
+    expect(room.host.rowsWritten).toBe(0)
+  })
+
+  it.each(['append', 'metadata'])('shares a limit with the peer’s other tabs (%s)', (kind) => {
+    const { alice, bob } = meeting(new Room({ bytes: { perSecond: 1_000, burst: 20_000 } }))
+    for (const tab of [alice, anotherTabOf(alice)]) {
+      const text = 'x'.repeat(METADATA_BYTES_MAX)
+      kind === 'append' ? tab.appends(text) : tab.describes(text)
+    }
+
+    expect(bob.takeFrames(kind === 'append' ? 'logged' : 'metadata')).toHaveLength(1)
   })
 })
 
-describe.each([false, true])('a replay (hibernating after each step: %s)', (hibernates) => {
-  const step = (room: Room, action: () => unknown) => {
-    action()
-    if (hibernates) {
+describe('the room’s time', () => {
+  it('continues after hibernation, also beyond a frame that was too large to save', () => {
+    const room = new Room()
+    const bob = new Person('bob').joins(room, { membership: { positionMs: room.nowMs + 30_000 } })
+    const alice = new Person('alice').joins(room)
+    alice.appends('x'.repeat(2 * SAVED_TAIL_BYTES_MAX))
+    const { positionMs } = bob.view
+    room.host.evict()
+
+    const carol = new Person('carol').joins(room)
+    expect(welcomeOf(carol)?.sinceMs).toBeGreaterThan(positionMs)
+    expect(welcomeOf(carol)?.openedAtMs).toBe(welcomeOf(bob)?.openedAtMs)
+  })
+
+  it('cannot be driven far ahead of the clock by a flood', () => {
+    const room = new Room(GENEROUS)
+    const membership = { positionMs: room.nowMs + TIME_LEAD_MAX_MS - 100 }
+    const [alice, bob] = [new Person('a').joins(room, { membership }), new Person('b').joins(room)]
+    for (let number = 1; number <= 200; number++) {
+      alice.appends('x', number)
+    }
+
+    expect(bob.view.positionMs).toBe(room.nowMs + TIME_LEAD_MAX_MS)
+  })
+})
+
+describe('a replay', () => {
+  it.each([false, true])('has what was missed, also from a visitor (evicted: %s)', (isEvicted) => {
+    const { room, alice, bob } = meeting()
+    alice.appends('read')
+    bob.breaks()
+
+    const visitor = new Person('visitor').joins(room, { metadata: utf8('passing') })
+    alice.appends('one', 2)
+    visitor.appends('two')
+    alice.appends('three', 3)
+    visitor.closes()
+    if (isEvicted) {
       room.host.evict()
     }
-  }
 
-  it('has what was missed in order, also from a visitor that came and went', () => {
+    expect(textsOf(bob.resumes(room))).toEqual(['one', 'two', 'three'])
+    expect(welcomeOf(bob)).toMatchObject({ resumed: true, hasGap: false })
+    expect(rosterOf(bob)).toMatchObject([
+      { address: visitor.address, state: 'closed', mark: { number: 1 }, metadata: utf8('passing') },
+      { address: alice.address, state: 'connected', mark: { number: 3 } },
+    ])
+  })
+
+  it('has the newest frames after hibernation, and all those of a member that has left', () => {
     const { room, alice, bob } = meeting()
-    const visitor = new Person('visitor')
-    step(room, () => alice.appends('before'))
-    step(room, () => bob.breaks())
-    step(room, () => alice.appends('during'))
-    step(room, () => alice.closes())
-    step(room, () => visitor.joins(room))
-    step(room, () => visitor.appends('visiting'))
-    step(room, () => visitor.closes())
-    bob.resumes(room)
-
-    const kinds = bob.received.map(({ kind }) => kind).join(' ')
-    expect(kinds).toBe('welcome logged left joined logged left roster')
-    expect(textsOf(bob)).toEqual(['during', 'visiting'])
-    expectAgreement(room)
-  })
-
-  it('confirms the frames whose confirmation was lost', () => {
-    const { room, bob } = meeting()
-    step(room, () => bob.appends('unconfirmed', 9))
-    bob.view.position--
-    bob.resumes(room)
-
-    expect(bob.takeFrames('appended')).toMatchObject([{ token: 9 }])
-  })
-
-  it('omits entries that are too old', () => {
-    const { room, alice, bob } = meeting()
-    const { position } = bob.view
-    step(room, () => alice.appends('old'))
-    room.passes(LOG_RETENTION_MS)
-    step(room, () => alice.appends('recent'))
-    room.passes(1)
-
-    expect(textsOf(bob.resumes(room, { membership: { position } }))).toEqual(['recent'])
-  })
-
-  it('keeps a quiet member’s frame while another member floods the log', () => {
-    const { room, alice, bob, carol } = meeting(new Room(UNLIMITED))
-    step(room, () => bob.breaks())
-    step(room, () => alice.appends('before'))
-
-    for (let bytes = 0; bytes < 2 * LOG_BYTES_MAX; bytes += 4_000) {
-      step(room, () => carol.appends('flood'.padEnd(4_000)))
+    const carol = new Person('carol').joins(room)
+    bob.breaks()
+    for (let number = 1; number <= 10; number++) {
+      alice.appends(`a${number}`.padEnd(1_000), number)
+      carol.appends(`c${number}`.padEnd(1_000), number)
     }
 
-    step(room, () => alice.appends('after'))
-    const texts = textsOf(bob.resumes(room))
+    carol.closes()
+    room.host.evict()
 
-    expect(texts.filter((text) => !text.startsWith('flood'))).toEqual(['before', 'after'])
-    expect(texts.length * 4_000).toBeLessThan(LOG_BYTES_MAX + 8_000)
+    const texts = textsOf(bob.resumes(room)).map((text) => text.trim())
+    expect(texts.filter((text) => text[0] === 'a')).toEqual(['a6', 'a7', 'a8', 'a9', 'a10'])
+    expect(texts.filter((text) => text[0] === 'c')).toHaveLength(10)
   })
-})
 
-it('a newcomer gets no replay', () => {
-  const { room, alice } = meeting()
-  alice.appends('earlier')
-  expect(textsOf(new Person('dave').joins(room))).toEqual([])
-})
-
-describe('a join that asks for entries from before its membership', () => {
-  it.each([
-    ['this log', 0],
-    ['a log from before a restart', -1],
-  ])('gets no frame and no former member if it claims to know %s', (_, offset) => {
+  it('omits frames that are too old, and all frames if none are wanted', () => {
     const { room, alice, bob } = meeting()
-    alice.appends('earlier')
-    bob.closes()
-    const membership = { logId: alice.view.logId + offset, position: 0 }
-    const eve = new Person('eve').joins(room, { membership })
+    const { positionMs } = bob.view
+    alice.appends('old')
+    room.passes(LOG_RETENTION_MS + 100)
+    const carol = new Person('carol').joins(room)
+    carol.appends('new')
 
-    expect(textsOf(eve)).toEqual([])
-    expect(eve.knew(bob.address)).toBe(false)
-    expect(textsOf(eve.resumes(room, { membership }))).toEqual([])
+    expect(textsOf(bob.resumes(room, { membership: { positionMs } }))).toEqual(['new'])
+    bob.resumes(room, { membership: { positionMs, wantsReplay: false } })
+    expect(textsOf(bob)).toEqual([])
   })
 
-  it('gets nothing that was sent since it left', () => {
-    const { room, alice, bob } = meeting()
-    bob.closes()
-    alice.appends('behind his back')
+  it('keeps a quiet member’s frame while others flood the room', () => {
+    const { room, alice, bob } = meeting(new Room(GENEROUS))
+    bob.breaks()
+    alice.appends('quiet')
 
-    expect(textsOf(bob.resumes(room))).toEqual([])
-  })
-
-  it('gets no more than the accomplice that awaits it has seen', () => {
-    const { room, alice, bob, carol } = meeting()
-    room.crashes()
-    alice.resumes(room).appends('earlier')
-    bob.resumes(room).awaits(carol).appends('later')
-
-    expect(textsOf(carol.resumes(room))).toEqual(['later'])
-  })
-})
-
-describe('all connections of a peer', () => {
-  const tabsOf = (room: Room) =>
-    Array.from({ length: 16 }, () => {
-      const tab = new Person('tab')
-      tab.peer.fill(7)
-      return tab.joins(room)
-    })
-
-  it('share one limit on appends', () => {
-    const { room, bob } = meeting()
-    for (const tab of tabsOf(room)) {
-      tab.appends('x'.repeat(64_000))
-    }
-
-    expect(textsOf(bob)).toHaveLength(8)
-  })
-
-  it('share that limit for their metadata too', () => {
-    const { room, bob } = meeting()
-    for (const tab of tabsOf(room)) {
-      for (let count = 0; count < 40; count++) {
-        tab.describes('x'.repeat(1_000))
+    for (let bytes = 0; bytes < 2 * ROOM_TAILS_BYTES_MAX; bytes += TAIL_BYTES_MAX) {
+      const flooder = new Person('flooder').joins(room)
+      for (let number = 1; number <= 10; number++) {
+        flooder.appends('x'.repeat(20_000), number)
       }
+      flooder.closes()
     }
 
-    expect(bob.takeFrames('metadata').length).toBeLessThan(600)
+    const texts = textsOf(bob.resumes(room))
+    expect(texts[0]).toBe('quiet')
+    expect(texts.join('').length).toBeLessThanOrEqual(ROOM_TAILS_BYTES_MAX)
+    expect(texts.join('').length).toBeGreaterThan(ROOM_TAILS_BYTES_MAX / 2)
   })
 
-  it('count as one sender when the log is full', () => {
-    const { room, alice, bob } = meeting(new Room(UNLIMITED))
+  it('cannot be downloaded again and again', () => {
+    const { room, alice, bob } = meeting()
+    alice.appends('x'.repeat(APPEND_BYTES_MAX))
+
+    const replays = Array.from(
+      { length: 100 },
+      () => loggedOf(bob.resumes(room, { membership: { positionMs: 1 } })).length,
+    )
+    expect([replays[0], replays.at(-1)]).toEqual([1, 0])
+  })
+
+  it('shows a newcomer nothing from before its join, whatever position it claims', () => {
+    const { room, alice, bob } = meeting()
+    alice.appends('secret')
+    alice.closes()
+
+    const late = new Person('late').joins(room, { membership: { positionMs: 1 } })
+    expect(textsOf(late)).toEqual([])
+    expect(rosterOf(late)).toMatchObject([{ address: bob.address }])
+  })
+
+  it('has the rights of the members without a socket ahead of the roster', () => {
+    const { room, alice, bob } = meeting()
+    vi.spyOn(room.host, 'getAccessFrame').mockImplementation(({ session }) =>
+      encode({ kind: 'access', session, denied: 0, user: '{}' }),
+    )
     bob.breaks()
+    alice.closes()
+    room.host.evict()
 
-    for (const sender of [alice, alice, alice, ...tabsOf(room)]) {
-      sender.appends('x'.repeat(64_000))
-    }
-
-    const replayed = bob.resumes(room).takeFrames('logged')
-    expect(replayed.filter(({ address }) => address === alice.address)).toHaveLength(3)
-  })
-
-  it('cannot download the log again and again', () => {
-    const { room, alice, bob } = meeting(new Room(UNLIMITED))
-    for (let count = 0; count < 16; count++) {
-      alice.appends('x'.repeat(64_000))
-    }
-
-    const replay = () =>
-      bob.resumes(room, { membership: { position: 0 } }).takeFrames('logged').length
-    expect(Array.from({ length: 5 }, replay)).toEqual([16, 16, 16, 16, 0])
+    expect(bob.resumes(room).received).toMatchObject([
+      { kind: 'welcome' },
+      { kind: 'access', session: alice.session },
+      { kind: 'roster', members: [{ state: 'closed' }] },
+    ])
   })
 })
 
-it('a member without the right to send can append only a few epoch records', () => {
-  const { room, alice, bob } = meeting()
-  vi.spyOn(room.host, 'maySend').mockReturnValue(false)
-  alice.appends('message')
-  alice.broadcasts('message')
-  expect(alice.takeFrames('refusal').map(({ code }) => code)).toEqual([
-    'not-allowed',
-    'not-allowed',
-  ])
-
-  for (let token = 0; token < 20; token++) {
-    alice.sends({ kind: 'append', token, payload: new Uint8Array(126).fill(0xb8) })
-  }
-
-  expect(textsOf(bob)).toHaveLength(10)
-})
-
-describe('a loss of access is announced at once', () => {
-  it('for a reconnecting member that an agreement bans', () => {
-    const { room, bob } = meeting()
+describe('a gap', () => {
+  it.each([RECONNECT_GRACE_MS, 10 * LOG_RETENTION_MS])('follows an absence of %i ms', (ms) => {
+    const { room, alice, bob } = meeting()
+    const before = welcomeOf(bob)
     bob.breaks()
-    room.host.dispatch({ kind: 'banWhere', isBanned: () => true }, room.nowMs)
-    expectGone(bob, 'revoked')
+    room.passes(ms)
+    alice.sweeps()
+
+    const mark = { number: 7, seenAtMs: 1 }
+    bob.resumes(room, { membership: { mark } })
+    expect(welcomeOf(bob)).toMatchObject({ resumed: false, hasGap: true })
+    expect(welcomeOf(bob)?.sinceMs).toBeGreaterThan(before?.sinceMs ?? 0)
+    expect(alice.view.members.get(bob.address)?.mark).toEqual(mark)
+
+    room.crashes()
+    expect(welcomeOf(bob.resumes(room))?.hasGap).toBe(false)
   })
 
-  it('for a member that has just left, but not a second time', () => {
+  it('does not follow a restart, even if the room’s time was ahead of the clock', () => {
     const { room, alice, bob } = meeting()
-    bob.closes()
-
-    for (let count = 0; count < 2; count++) {
-      room.host.evict()
-      room.host.ban(bob.peer, room.nowMs)
+    const before = welcomeOf(alice)
+    for (let number = 1; number <= 50; number++) {
+      alice.appends('x', number)
     }
 
-    expect(alice.takeFrames('revoked')).toMatchObject([{ peer: bob.peer }])
+    room.crashes()
+    for (const person of [alice, bob]) {
+      expect(welcomeOf(person.resumes(room))).toMatchObject({ resumed: false, hasGap: false })
+      expect(welcomeOf(person)?.openedAtMs).toBeGreaterThan(before?.openedAtMs ?? 0)
+    }
   })
 
-  it('for a member that is awaited after a restart', () => {
+  it('is reported to a member that has missed an evicted record, also after hibernation', () => {
     const { room, alice, bob } = meeting()
+    bob.breaks()
+    for (let count = 0; count <= LEFT_MEMBERS_MAX; count++) {
+      new Person('visitor').joins(room).closes()
+    }
+
+    room.host.evict()
+    expect(room.host.rows.size).toBe(LEFT_MEMBERS_MAX + 1)
+    expect(welcomeOf(bob.resumes(room))).toMatchObject({ resumed: true, hasGap: true })
+    expect(welcomeOf(alice.resumes(room))?.hasGap).toBe(false)
+  })
+})
+
+describe('after a restart', () => {
+  it('an awaited member gets what has happened since its witness returned', () => {
+    const { room, alice, bob } = meeting()
+    const [carol, dave] = [new Person('carol').joins(room), new Person('dave').joins(room)]
+    room.crashes()
+
+    dave.resumes(room).appends('before the witness')
+    alice.resumes(room).awaits(bob).appends('early')
+    alice.closes()
+
+    expect(textsOf(bob.resumes(room))).toEqual(['early'])
+    expect(rosterOf(bob).map(({ state }) => state)).toEqual(['closed', 'connected'])
+    expect(textsOf(carol.resumes(room))).toEqual([])
+  })
+
+  it('the ban of an awaited member is reported once, also to a witness that was reconnecting', () => {
+    const { room, alice, bob } = meeting()
+    const carol = new Person('carol').joins(room)
     room.crashes()
     alice.resumes(room).awaits(bob)
+    carol.resumes(room).breaks()
     expect(room.effects).toContainEqual({ kind: 'checkBan', peer: bob.peer })
 
     room.host.ban(bob.peer, room.nowMs)
-    expect(alice.takeFrames('revoked')).toMatchObject([{ peer: bob.peer }])
+    room.host.ban(bob.peer, room.nowMs)
+
+    const listing = { address: 0, peer: bob.peer, session: bob.session, sinceMs: 0 }
+    expect(alice.takeChanges('revoked')).toMatchObject([listing])
+    expect(rosterOf(carol.resumes(room))[0]).toMatchObject({ ...listing, state: 'revoked' })
   })
-})
 
-it('a member of an open edge cannot claim to have lost access', () => {
-  const { bob } = meeting()
-  bob.closesWith(CLOSE_REVOKED)
-  expectGone(bob, 'closed')
-})
+  it('a lying witness forces only a few key changes, and cannot crowd out another witness', () => {
+    const { room, alice, bob } = meeting(new Room(GENEROUS))
+    const invent = (count: number, peer?: Uint8Array) =>
+      Array.from({ length: count }, () => ({
+        peer: peer ?? crypto.getRandomValues(new Uint8Array(32)),
+        session: crypto.getRandomValues(new Uint8Array(16)),
+      }))
 
-describe('a user cannot weaken a later revocation', () => {
-  const refuse = (eve: Person, room: Room) =>
-    room.host.dispatch({ kind: 'reconnectRefused', endpoint: eve }, room.nowMs)
-
-  const tricks: Record<string, (eve: Person, room: Room) => void> = {
-    'claiming that its lease was refused': (eve) => eve.closesWith(CLOSE_REVOKED),
-    'being refused while it is connected': refuse,
-    'being refused while it reconnects': (eve, room) => {
-      eve.breaks()
-      refuse(eve, room)
-    },
-    'being refused after it has left': (eve, room) => {
-      eve.closes()
-      refuse(eve, room)
-    },
-    'letting its lease end': (eve, room) => {
-      const member = room.memberOf(eve)!
-      room.host.dispatch(
-        { kind: 'evict', member, code: 'lease-ended', retryAfterMs: 0 },
-        room.nowMs,
-      )
-    },
-  }
-
-  const accessOf = (userId: string) =>
-    encode({
-      kind: 'access',
-      session: new Uint8Array(16),
-      denied: 0,
-      user: JSON.stringify({ userId }),
-    })
-
-  it.each(Object.entries(tricks))('by %s', (_, trick) => {
-    const { room, alice } = meeting()
-    vi.spyOn(room.host, 'getAccessFrame').mockReturnValue(accessOf('eve'))
-
-    for (let count = 0; count < 10; count++) {
-      trick(new Person('eve').joins(room), room)
+    const banned = new Person('banned')
+    bob.sends({ kind: 'awaiting', members: invent(100, banned.peer) })
+    for (let liar = 0; liar < 6; liar++) {
+      new Person('liar').joins(room).sends({ kind: 'awaiting', members: invent(AWAITED_MAX) })
     }
 
-    room.passes(RECONNECT_GRACE_MS)
-    alice.sends({ kind: 'sweep' })
+    alice.awaits(banned)
+    room.host.ban(banned.peer, room.nowMs)
 
-    const revocations = alice.received.filter(
-      (frame) => frame.kind === 'revoked' || (frame.kind === 'left' && frame.reason === 'revoked'),
-    )
-    expect(revocations).toHaveLength(10)
+    expect(alice.takeChanges('revoked')).toHaveLength(CONNECTIONS_OF_PEER_MAX + 1)
+    const checks = room.effects.filter(({ kind }) => kind === 'checkBan')
+    expect(checks.length).toBeLessThan(5 * AWAITED_MAX)
   })
 })
 
-describe('a hostile witness', () => {
-  function invent(witness: Person, count: number, peer?: Uint8Array): void {
-    const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-    const members = Array.from({ length: count }, () => ({
-      peer: peer ?? random(32),
-      session: random(16),
-    }))
-    witness.sends({ kind: 'awaiting', members })
-  }
-
-  const checksIn = (room: Room) =>
-    room.effects.splice(0).filter(({ kind }) => kind === 'checkBan').length
-
-  it('forces only a few key changes with a banned peer, and cannot hide that ban', () => {
-    const { room, alice, bob, carol } = meeting()
-    room.crashes()
-    carol.resumes(room)
-
-    for (let count = 0; count < 30; count++) {
-      invent(carol, 1, bob.peer)
-      room.host.ban(bob.peer, room.nowMs)
-    }
-
-    carol.awaits(bob)
-    expect(checksIn(room)).toBe(CONNECTIONS_OF_PEER_MAX)
-
-    alice.resumes(room).awaits(bob)
-    expect(checksIn(room)).toBe(1)
-  })
-
-  it('cannot take the places that the others need', () => {
+describe('a member that has left', () => {
+  it('is reported as revoked if it is banned, but not a second time', () => {
     const { room, alice, bob } = meeting()
-    room.crashes()
-
-    for (let count = 0; count < 4; count++) {
-      const eve = new Person('eve').joins(room)
-      invent(eve, CONNECTIONS_OF_PEER_MAX, bob.peer)
-      invent(eve, AWAITED_MAX)
-      expect(checksIn(room)).toBe(AWAITED_MAX)
-    }
-
-    alice.resumes(room).awaits(bob).appends('meanwhile')
-    expect(checksIn(room)).toBe(1)
-    expect(textsOf(bob.resumes(room))).toEqual(['meanwhile'])
-  })
-})
-
-it('the room starts a new log before its positions run out', () => {
-  const room = new Room()
-  const alice = new Person('alice').joins(room)
-  const member = room.memberOf(alice)!
-  member.counters = { ...member.counters, position: 2 ** 32 - 1 }
-  alice.describes('this saves the header')
-  room.host.evict()
-  room.passes(1)
-
-  const { logId } = alice.view
-  alice.appends('one too many')
-  expectClosed(alice, 4023, 'edge-changed')
-  expect(alice.resumes(room).view.logId).toBeGreaterThan(logId)
-})
-
-it('after a restart, a member gets what those who returned before it have appended', () => {
-  const { room, alice, bob } = meeting()
-  const { logId } = bob.view
-  room.crashes()
-  alice.resumes(room).awaits(bob).appends('resubmitted')
-
-  expect(textsOf(bob.resumes(room))).toEqual(['resubmitted'])
-  expect(bob.view.logId).not.toBe(logId)
-})
-
-it('a member that comes back from another edge’s newer log gets no replay', () => {
-  const { room, alice, bob } = meeting()
-  bob.breaks()
-  alice.appends('meanwhile')
-  bob.view.logId += 1_000
-
-  expect(textsOf(bob.resumes(room))).toEqual([])
-})
-
-it('a slow reader loses its socket, stays a member, and resumes', () => {
-  const { room, alice, bob, carol } = meeting(new Room(UNLIMITED))
-  for (let bytes = 0; bytes < UNREAD_BYTES_CEILING + 120_000; bytes += 60_000) {
-    alice.appends('much'.padEnd(60_000))
-    carol.sends({ kind: 'drained', bytes: 0xffff_ffff })
-  }
-
-  expectClosed(bob, 4013, 'slow-reader')
-
-  const { position } = bob.view
-  expect(bob.resumes(room).takeFrames('logged')[0]?.position).toBe(position + 1)
-  expect(carol.takeFrames('left')).toEqual([])
-})
-
-describe('hibernation', () => {
-  it('needs no attachment that exceeds its share', () => {
-    const { room, alice, bob } = meeting(new Room(UNLIMITED))
-    alice.describes('x'.repeat(METADATA_BYTES_MAX))
-
-    for (let count = 0; count < 500; count++) {
-      bob.appends('x'.repeat(count))
-    }
-
     bob.closes()
+    room.host.evict()
+    room.host.dispatch({ kind: 'banWhere', isBanned: () => true }, room.nowMs)
+    room.host.ban(bob.peer, room.nowMs)
 
-    for (const member of room.host.all()) {
-      expect(packMember(member).length).toBeLessThan(SHARE_BYTES_MAX + 1_500)
-    }
+    expect(alice.takeChanges('revoked')).toMatchObject([{ address: bob.address }])
   })
 
-  it('is postponed only while a reconnecting member needs a frame that no attachment holds', () => {
-    const { room, alice, bob } = meeting()
-    bob.breaks()
-    alice.appends('small')
-    expect(room.host.awakeUntilMs).toBe(0)
-
-    alice.appends('large'.padEnd(2 * SHARE_BYTES_MAX))
-    expect(room.host.awakeUntilMs).toBe(room.nowMs + RECONNECT_GRACE_MS)
-
-    expect(textsOf(bob.resumes(room))).toHaveLength(2)
-    expect(room.host.awakeUntilMs).toBe(0)
+  it('cannot claim to have lost access on an open edge', () => {
+    const { bob } = meeting()
+    bob.closesWith(CLOSE_REVOKED)
+    expectGone(bob, 'closed')
   })
+})
 
-  it('is postponed if the last connected member leaves a frame behind', () => {
-    const { room, alice, bob, carol } = meeting()
-    carol.closes()
-    bob.breaks()
-    alice.appends('goodbye')
-    alice.closes()
-
-    expect(room.host.awakeUntilMs).toBeGreaterThan(room.nowMs)
-    expect(textsOf(bob.resumes(room))).toEqual(['goodbye'])
-  })
-
-  it('that loses a reconnecting member restarts the room, so that nobody lists it forever', () => {
+describe('storage', () => {
+  it('is not written for a member that leaves last', () => {
     const room = new Room()
     const alice = new Person('alice').joins(room)
-    const metadata = new Uint8Array(METADATA_BYTES_MAX)
-    const others = Array.from({ length: 12 }, () => new Person('other').joins(room, { metadata }))
-    for (const other of others) {
-      other.breaks()
-    }
+    alice.appends('hello')
+    alice.closes()
 
-    expect(room.host.awakeUntilMs).toBeGreaterThan(room.nowMs)
+    expect(room.host.rowsWritten).toBe(0)
+  })
 
-    room.host.evict()
-    alice.sweeps()
-    expectClosed(alice, 4023, 'edge-changed')
+  it('costs two rows for a leave or a reconnect, and one for the alarm that they share', () => {
+    const { room, alice, bob } = meeting()
+    bob.breaks()
+    bob.resumes(room).closes()
+    alice.closes()
+    room.passes(10 * LOG_RETENTION_MS)
+
+    expect(room.host.rowsWritten).toBe(5)
+    expect(room.host.hasStorage).toBe(false)
+  })
+
+  it.each(['evicted', 'restarted'])('is freed in an empty room that was %s', (how) => {
+    const { room, alice, bob } = meeting()
+    bob.closes()
+    room.passes(LOG_RETENTION_MS)
+    alice.breaks()
+    how === 'evicted' ? room.host.evict() : room.crashes()
+    expect(room.host.hasStorage).toBe(true)
+
+    room.passes(3 * LOG_RETENTION_MS)
+    expect(room.host).toMatchObject({ hasStorage: false, alarmAtMs: undefined })
   })
 })

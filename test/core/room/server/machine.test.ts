@@ -1,7 +1,7 @@
 // The signaling room: joining, reconnecting, leaving, and messages between members. The tests
 // follow the transitions in protocol/core/room/server/README.md.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
@@ -9,6 +9,7 @@ import {
   CREDENTIALS_BYTES_MAX,
   HELLO_BYTES_MAX,
   KEEP_ALIVE_MS,
+  LOG_RETENTION_MS,
   METADATA_BYTES_MAX,
   PRESENCE_TIMEOUT_MS,
   ROOM_PEERS_MAX,
@@ -20,6 +21,7 @@ import {
   REFUSAL,
 } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../../protocol/core/wire/frames.ts'
+import { changesIn } from '../../../sim/roster-view.ts'
 import {
   expectAgreement,
   expectClosed,
@@ -41,7 +43,7 @@ describe('a join', () => {
   it('makes the new member and the existing members visible to each other', () => {
     const { room, alice, carol } = meeting()
     expect(carol.view.members.size).toBe(2)
-    expect(alice.takeFrames('joined').map(({ member }) => member.peer)).toContainEqual(carol.peer)
+    expect(alice.takeFrames('member').map(({ member }) => member.peer)).toContainEqual(carol.peer)
     expectAgreement(room)
   })
 
@@ -66,7 +68,7 @@ describe('a join', () => {
     const { room, alice } = meeting()
     const late = new Person('late').joins(room, { version: 2 })
     expectClosed(late, 4007, 'version-mismatch')
-    expect(alice.takeFrames('joined').length).toBe(2)
+    expect(alice.takeFrames('member').length).toBe(2)
     expectAgreement(room)
   })
 
@@ -114,7 +116,7 @@ describe('a join', () => {
         kind: 'join',
         version: 1,
         peer,
-        session: new Uint8Array(16),
+        session: new Uint8Array(16).fill(1),
         hello: new Uint8Array(),
         metadata,
       } as const
@@ -133,13 +135,16 @@ describe('a join', () => {
     expectClosed(new Person('one more').joins(room), 4005, 'room-full')
   })
 
-  it('is assigned the lowest free slot, but not the address of the slot’s previous member', () => {
+  it('is assigned the lowest free slot, but not while its previous member is remembered', () => {
     const { room, bob } = meeting()
     const { address } = bob
     bob.closes()
-    const dave = new Person('dave').joins(room)
-    expect(dave.address >>> 16).toBe(address >>> 16)
-    expect(dave.address).not.toBe(address)
+    expect(new Person('dave').joins(room).address >>> 16).not.toBe(address >>> 16)
+
+    room.passes(LOG_RETENTION_MS)
+    const erin = new Person('erin').joins(room)
+    expect(erin.address >>> 16).toBe(address >>> 16)
+    expect(erin.address).not.toBe(address)
   })
 })
 
@@ -149,14 +154,14 @@ describe('a new member’s hello', () => {
   it('reaches all current members of a small room, but not those who join later', () => {
     const { room, alice, bob } = meeting()
     for (const person of [alice, bob]) {
-      person.takeFrames('joined')
+      person.takeFrames('member')
     }
 
     const dave = new Person('dave').joins(room, { hello })
     expect(dave.takeFrames('welcome')).toMatchObject([{ greeted: true }])
 
     for (const person of [alice, bob]) {
-      expect(person.takeFrames('joined')).toMatchObject([{ hello }])
+      expect(person.takeFrames('member')).toMatchObject([{ hello }])
     }
 
     const late = new Person('late').joins(room)
@@ -171,14 +176,14 @@ describe('a new member’s hello', () => {
       new Person(`${n}`).joins(room),
     )
     for (const person of people) {
-      person.takeFrames('joined')
+      person.takeFrames('member')
     }
 
     const late = new Person('late').joins(room, { hello })
     expect(late.takeFrames('welcome')).toMatchObject([{ greeted: false }])
 
     for (const person of people) {
-      expect(person.takeFrames('joined')).toMatchObject([{ hello: new Uint8Array() }])
+      expect(person.takeFrames('member')).toMatchObject([{ hello: new Uint8Array() }])
     }
   })
 
@@ -207,7 +212,7 @@ describe('a reconnect', () => {
     const { address, socket: before } = bob
 
     for (const other of [alice, carol]) {
-      other.takeFrames('joined')
+      other.takeFrames('member')
     }
 
     bob.resumes(room)
@@ -215,10 +220,9 @@ describe('a reconnect', () => {
     expect(before?.closedWith).toEqual({ code: 4000 + REFUSAL.superseded, reason: 'superseded' })
 
     for (const other of [alice, carol]) {
-      expect(other.received.slice(-1)).not.toMatchObject([{ kind: 'left' }])
+      expect(other.takeFrames('member')).toMatchObject([{ member: { address, state: 'connected' } }])
     }
 
-    expect(carol.takeFrames('left')).toEqual([])
     expectAgreement(room)
     alice.relaysTo(bob, 'still here?')
     expect(bob.takeFrames('relay')).toMatchObject([
@@ -229,7 +233,7 @@ describe('a reconnect', () => {
   it('with new metadata causes that metadata to be sent to the other members', () => {
     const { room, alice, bob } = meeting()
     bob.resumes(room, { metadata: utf8('moved') })
-    expect(alice.takeFrames('returned')).toMatchObject([{ member: { metadata: utf8('moved') } }])
+    expect(alice.takeChanges('connected').at(-1)).toMatchObject({ metadata: utf8('moved') })
     expectAgreement(room)
   })
 
@@ -243,7 +247,7 @@ describe('a reconnect', () => {
     expectClosed(new Person('dave').joins(room), 4005, 'room-full')
 
     expect(bob.resumes(room).takeFrames('welcome')).toMatchObject([{ resumed: true, address }])
-    expect(alice.received.slice(seen).map(({ kind }) => kind)).toEqual(['reconnecting', 'returned'])
+    expect(changesIn(alice.received.slice(seen)).map(({ state }) => state)).toEqual(['reconnecting', 'connected'])
     expectAgreement(room)
   })
 
@@ -263,13 +267,13 @@ describe('a reconnect', () => {
     const credentials = new Uint8Array(CREDENTIALS_BYTES_MAX).fill(1)
     bob.resumes(room, { credentials })
 
-    expect(alice.received.slice(-2)).toMatchObject([{ kind: 'left' }, { member: { credentials } }])
+    expect(alice.received.slice(-2)).toMatchObject([{ member: { state: 'closed' } }, { member: { credentials } }])
     expectAgreement(room)
   })
 
   it('makes the member the newest one, whether or not the room has noticed the loss', () => {
     const { room, alice, carol } = meeting()
-    const connectedAtMs = (person: Person) => room.memberOf(person)?.connectedAtMs ?? 0
+    const connectedAtMs = (person: Person) => room.memberOf(person)?.changedAtMs ?? 0
     alice.resumes(room)
     expect(connectedAtMs(alice)).toBeGreaterThan(connectedAtMs(carol))
 
@@ -279,14 +283,15 @@ describe('a reconnect', () => {
     expect(connectedAtMs(carol)).toBeGreaterThan(connectedAtMs(alice))
   })
 
-  it('after a restart gets a higher term even if the clock is behind, within a bound', () => {
+  it('after a restart gets a later time even if the clock is behind, within a bound', () => {
     const { room, alice, bob } = meeting()
-    const term = room.nowMs + 5_000
+    const positionMs = room.nowMs + 5_000
     room.crashes()
 
-    expect(alice.resumes(room, { term }).takeFrames('welcome')[0]?.connectedAtMs).toBe(term + 1)
-    const [welcome] = bob.resumes(room, { term: 2 ** 48 - 1 }).takeFrames('welcome')
-    expect(welcome?.connectedAtMs).toBeLessThan(room.nowMs + 61_000)
+    alice.resumes(room, { membership: { positionMs } })
+    expect(alice.takeFrames('welcome')[0]?.openedAtMs).toBeGreaterThan(positionMs)
+    bob.resumes(room, { membership: { positionMs: 2 ** 48 - 1 } })
+    expect(bob.takeFrames('welcome')[0]?.nowMs).toBeLessThan(room.nowMs + 61_000)
   })
 
   it('restarts the presence timeout', () => {
@@ -320,7 +325,7 @@ describe('a reconnect', () => {
     again.peer.set(bob.peer)
     again.joins(room)
     expect([bob.isHere, again.isHere]).toEqual([true, true])
-    expect(alice.takeFrames('left')).toEqual([])
+    expect(alice.takeChanges('closed')).toEqual([])
     expectAgreement(room)
     alice.relaysTo(again, 'to the second tab')
     expect([bob.takeFrames('relay').length, again.takeFrames('relay').length]).toEqual([0, 1])
@@ -407,7 +412,7 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS + RECONNECT_GRACE_MS)
     const sweep = encode({ kind: 'sweep' })
     alice.sends({ kind: 'batch', frames: [sweep, sweep] })
-    expect(carol.takeFrames('left')).toMatchObject([{ address: bob.address, reason: 'timeout' }])
+    expect(carol.takeChanges('timeout')).toMatchObject([{ address: bob.address }])
     expectAgreement(room)
   })
 
@@ -417,9 +422,7 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS + 1)
     const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('there?') })
     alice.sends({ kind: 'batch', frames: [encode({ kind: 'sweep' }), relay] })
-    expect(alice.takeFrames('undeliverable')).toEqual([
-      { kind: 'undeliverable', address: bob.address, reason: 'gone' },
-    ])
+    expect(room.host.drops.of('no-such-member')).toBe(1)
   })
 
   it('by timeout is postponed when the member sends a sweep, because a sweep counts as a ping', () => {
@@ -456,11 +459,8 @@ describe('a frame', () => {
   it('to one member reaches only that member, and carries the sender’s address', () => {
     const { alice, bob, carol } = meeting()
     alice.relaysTo(bob, 'hello')
-    alice.sends({ kind: 'signal', address: bob.address, payload: utf8('offer') })
-    const received = bob.received.slice(-2)
-    expect(received).toEqual([
+    expect(bob.takeFrames('relay')).toEqual([
       { kind: 'relay', address: alice.address, payload: utf8('hello') },
-      { kind: 'signal', address: alice.address, payload: utf8('offer') },
     ])
     expect([...carol.takeFrames('relay'), ...alice.takeFrames('relay')]).toEqual([])
   })
@@ -487,6 +487,16 @@ describe('a frame', () => {
     expectAgreement(room)
   })
 
+  it('to one member loads no other member and no row after hibernation', () => {
+    const { room, alice, bob } = meeting()
+    room.host.evict()
+    const loads = [vi.spyOn(room.host, 'all'), vi.spyOn(room.host, 'loadAbsent')]
+    alice.relaysTo(bob, 'hello')
+
+    expect(bob.takeFrames('relay')).toHaveLength(1)
+    expect(loads.flatMap(({ mock }) => mock.calls)).toEqual([])
+  })
+
   it('in a batch is delivered in order', () => {
     const { alice, bob } = meeting()
     const words = ['one', 'two', 'three']
@@ -497,21 +507,16 @@ describe('a frame', () => {
     expect(bob.takeFrames('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
   })
 
-  it('to a former member is undeliverable, even if its slot is taken again', () => {
+  it('to a former member is dropped, even if its slot is taken again', () => {
     const { room, alice, bob } = meeting()
     const { address } = bob
     bob.closes()
+    room.passes(LOG_RETENTION_MS)
     const dave = new Person('dave').joins(room)
     expect(dave.address >>> 16).toBe(address >>> 16)
 
-    for (const kind of ['relay', 'signal'] as const) {
-      alice.sends({ kind, address, payload: utf8('bob?') })
-      expect(alice.takeFrames('undeliverable')).toEqual([
-        { kind: 'undeliverable', address, reason: 'gone' },
-      ])
-    }
-
+    alice.sends({ kind: 'relay', address, payload: utf8('bob?') })
     expect(dave.takeFrames('relay')).toEqual([])
-    expect(room.host.drops.of('no-such-member')).toBe(2)
+    expect(room.host.drops.of('no-such-member')).toBe(1)
   })
 })

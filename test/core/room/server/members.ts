@@ -10,7 +10,7 @@ import type { Member } from '../../../../protocol/core/room/server/member.ts'
 import { splitFrames } from '../../../../protocol/core/wire/batch.ts'
 import {
   type FrameKind,
-  type LeftReason,
+  type MemberState,
   WIRE_VERSION,
 } from '../../../../protocol/core/wire/frame-registry.ts'
 import {
@@ -18,9 +18,10 @@ import {
   encode,
   type Frame,
   type JoinFrame,
+  type RosterMember,
 } from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost, type RoomSocketPort } from '../../../sim/room-host.ts'
-import { describeMember, RosterView } from '../../../sim/roster-view.ts'
+import { changesIn, describeMember, RosterView } from '../../../sim/roster-view.ts'
 
 export class Room {
   readonly host: RoomHost
@@ -42,10 +43,12 @@ export class Room {
       for (const person of this.people) {
         person.pings()
       }
+
+      this.host.fireAlarmIfDue(this.nowMs)
     }
   }
 
-  /** The object restarts: every socket breaks, and the room forgets everything. */
+  /** The object restarts: every socket breaks, and only its storage remains. */
   crashes(): void {
     this.host.crash()
     this.nowMs++
@@ -87,8 +90,6 @@ interface JoinOptions {
   hello?: Uint8Array
   version?: number
   credentials?: Uint8Array
-  /** The highest term that the person claims to know. */
-  term?: number
   /** Overrides fields of the `membership` that the person would truthfully send. */
   membership?: Partial<NonNullable<JoinFrame['membership']>>
 }
@@ -184,8 +185,8 @@ export class Person {
     this.sends({ kind: 'broadcast', address: 0, payload: utf8(text) })
   }
 
-  appends(text: string, token = 1): void {
-    this.sends({ kind: 'append', token, payload: utf8(text) })
+  appends(text: string, number = 1): void {
+    this.sends({ kind: 'append', mark: { number, seenAtMs: this.view.positionMs }, payload: utf8(text) })
   }
 
   awaits(...members: Person[]): this {
@@ -228,9 +229,14 @@ export class Person {
     return fresh.filter((frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind)
   }
 
+  /** Like `takeFrames`, for the listings of `member` frames with this state. */
+  takeChanges(state: MemberState): RosterMember[] {
+    return changesIn(this.takeFrames('member'), state)
+  }
+
   knew(address: number): boolean {
     return this.received.some((frame) => {
-      if (frame.kind === 'joined') {
+      if (frame.kind === 'member') {
         return frame.member.address === address
       }
 
@@ -255,8 +261,8 @@ export class Person {
     this.view = new RosterView()
 
     const version = options.version ?? WIRE_VERSION
-    const { hello = new Uint8Array(), credentials = new Uint8Array(), term = 0 } = options
-    const logId = socket?.session === session ? view.logId : 0
+    const { hello = new Uint8Array(), credentials = new Uint8Array() } = options
+    const positionMs = socket?.session === session ? view.positionMs : 0
     const join: JoinFrame = {
       kind: 'join',
       version,
@@ -264,9 +270,9 @@ export class Person {
       session,
       hello,
       membership: {
-        logId,
-        position: view.position,
-        term,
+        positionMs,
+        wantsReplay: true,
+        mark: { number: 0, seenAtMs: 0 },
         credentials,
         ...options.membership,
       },
@@ -324,7 +330,7 @@ export class Person {
   }
 }
 
-export function expectGone(person: Person, reason: LeftReason): void {
+export function expectGone(person: Person, state: MemberState): void {
   const { address } = person
   const others = person.room.present().filter((other) => other !== person)
   for (const other of others) {
@@ -334,7 +340,7 @@ export function expectGone(person: Person, reason: LeftReason): void {
       continue // the other member joined after this person had left
     }
 
-    expect(other.takeFrames('left')).toContainEqual(expect.objectContaining({ address, reason }))
+    expect(other.takeChanges(state)).toContainEqual(expect.objectContaining({ address }))
   }
 }
 

@@ -27,7 +27,7 @@ const size = fc.oneof(
  * current or former addresses.
  */
 const framePlan = fc.oneof(
-  fc.record({ kind: fc.constantFrom('relay', 'signal'), to: who, past: fc.nat(3), bytes: size }),
+  fc.record({ kind: fc.constant('relay'), to: who, past: fc.nat(3), bytes: size }),
   fc.record({ kind: fc.constant('broadcast'), bytes: size }),
   fc.record({ kind: fc.constant('append'), bytes: fc.nat(20) }),
   fc.record({ kind: fc.constant('metadata'), metadata }),
@@ -164,8 +164,7 @@ export class Conversation {
 
   #toFrame(plan: Exclude<FramePlan, { kind: 'garbage' }>): Frame {
     switch (plan.kind) {
-      case 'relay':
-      case 'signal': {
+      case 'relay': {
         const addresses = this.addresses[plan.to]!
         const address = addresses.at(-1 - plan.past) ?? addresses.at(-1) ?? 0x0007_0707
         return { kind: plan.kind, address, payload: new Uint8Array(plan.bytes) }
@@ -173,7 +172,7 @@ export class Conversation {
       case 'broadcast':
         return { kind: 'broadcast', address: 0, payload: new Uint8Array(plan.bytes) }
       case 'append':
-        return { kind: 'append', token: 1, payload: new Uint8Array(plan.bytes) }
+        return { kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload: new Uint8Array(plan.bytes) }
       case 'metadata':
         return { kind: 'metadata', address: 0, metadata: Uint8Array.from(plan.metadata) }
       case 'sweep':

@@ -57,6 +57,18 @@ it.each(['ping', 'message'])('accepts a %s as a sign of life', (sign) => {
   expect(isHostHereAfter(5 * PROBE_TIMEOUT_MS)).toBe(true)
 })
 
+it('remembers a message that answered a probe through hibernation', () => {
+  const { room, host, player, probe, isHostHereAfter } = startGame()
+  host.relaysTo(player, 'before')
+  room.passes(1)
+
+  probe()
+  host.relaysTo(player, 'after')
+  room.host.evict()
+
+  expect(isHostHereAfter(2 * PROBE_TIMEOUT_MS)).toBe(true)
+})
+
 it('does not hold a probe of an old socket against the new one', () => {
   const { room, host, probe, isHostHereAfter } = startGame()
 
