@@ -17,8 +17,8 @@ import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/pay
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
-  type Member,
   type Endpoint,
+  type Member,
   packMember,
   RECORD_VERSION,
   unpackMember,

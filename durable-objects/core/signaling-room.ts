@@ -24,7 +24,7 @@ import type {
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import type { Member, Endpoint } from '../../protocol/core/room/server/member.ts'
+import type { Endpoint, Member } from '../../protocol/core/room/server/member.ts'
 import { lastActivityMs } from '../../protocol/core/room/server/roster.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'

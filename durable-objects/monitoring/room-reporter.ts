@@ -105,11 +105,7 @@ class RoomReporter implements RoomObserver {
     return undefined
   }
 
-  #receiveCondition(
-    from: Member,
-    condition: Condition,
-    nowMs: number,
-  ): DropReason | undefined {
+  #receiveCondition(from: Member, condition: Condition, nowMs: number): DropReason | undefined {
     if (this.#isMonitoringOff) {
       return undefined
     }

@@ -12,11 +12,7 @@ import type {
 } from '../../protocol/core/room/server/host-interface.ts'
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import {
-  type Member,
-  packMember,
-  unpackMember,
-} from '../../protocol/core/room/server/member.ts'
+import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,

@@ -6,7 +6,13 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { createJoinFrame, newPeer, RoomSocket, returningFrom, upgrade } from '../../support/edge/socket.ts'
+import {
+  createJoinFrame,
+  newPeer,
+  RoomSocket,
+  returningFrom,
+  upgrade,
+} from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'

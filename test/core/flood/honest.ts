@@ -210,7 +210,10 @@ async function enter(port: number, person: number): Promise<Member> {
     )
 
     while (!searcher.step(10_000)) {}
-    const socket = roomSocketBinding(room, await deriveSessionId(suite, join.peer, join.session))
+    const socket = roomSocketBinding(
+      room,
+      await deriveSessionId(suite.hash, join.peer, join.session),
+    )
     const request = await encodePassRequest(
       challenge,
       bid.audience,

@@ -60,12 +60,7 @@ describe('a reconnecting peer', () => {
 
     expect((await refusedFor(before)).closed).toMatchObject({ code: 4006, reason: 'superseded' })
     await allSettled([alice, bob])
-    expect(alice.frames.map(({ kind }) => kind)).toEqual([
-      'welcome',
-      'roster',
-      'member',
-      'member',
-    ])
+    expect(alice.frames.map(({ kind }) => kind)).toEqual(['welcome', 'roster', 'member', 'member'])
 
     alice.send({ kind: 'relay', address, payload: utf8('hello again') })
     expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
@@ -213,7 +208,9 @@ describe('a socket that a client closes', () => {
       const { address } = await bob.welcomed()
       bob.close(code, reason)
       expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
-      expect(await alice.nextMember(code === 1000 ? 'closed' : 'reconnecting')).toMatchObject({ address })
+      expect(await alice.nextMember(code === 1000 ? 'closed' : 'reconnecting')).toMatchObject({
+        address,
+      })
     },
   )
 })

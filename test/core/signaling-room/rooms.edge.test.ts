@@ -7,6 +7,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
+import { changesIn } from '../../sim/roster-view.ts'
 import {
   allSettled,
   createJoinFrame,
@@ -14,7 +15,6 @@ import {
   RoomSocket,
   upgrade,
 } from '../../support/edge/socket.ts'
-import { changesIn } from '../../sim/roster-view.ts'
 import { createSubprotocols } from '../../support/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 

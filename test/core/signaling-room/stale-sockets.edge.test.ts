@@ -80,6 +80,15 @@ it('a room that is still awake closes its sockets when the Worker admits a new m
   expect(newcomer.closed).toBeUndefined()
 })
 
+it('a room forgets a reconnecting member that was admitted under different settings', async () => {
+  const [alice, bob] = [await enter('rows'), await enter('rows')]
+  bob.close(null)
+  await alice.nextMember('reconnecting')
+
+  const newcomer = await deployedWith({ ADDRESSES: '!192.0.2.0/24' }, () => enter('rows'))
+  expect(newcomer.view.reconnecting.size).toBe(0)
+})
+
 // This test must run last, because an authorize hook stays registered for the lifetime of the
 // isolate.
 it('a room that wakes after an authorize hook was added closes its sockets', async () => {

@@ -5,7 +5,7 @@
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
-import type { Member, Endpoint } from './member.ts'
+import type { Endpoint, Member } from './member.ts'
 
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface MemberDirectory {

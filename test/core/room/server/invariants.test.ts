@@ -3,12 +3,16 @@
 // each step, the views of all members must match the room.
 
 import fc from 'fast-check'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
 import { REFUSAL_RATE, SAVED_TAIL_BYTES_MAX } from '../../../../protocol/core/room/server/limits.ts'
-import { type Member, packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
+import {
+  type Member,
+  packMember,
+  unpackMember,
+} from '../../../../protocol/core/room/server/member.ts'
 import { cases } from '../../../support/cases.ts'
 import { toHex } from '../../wire/notation.ts'
 import { expectAgreement, Person, Room } from './members.ts'
@@ -79,7 +83,7 @@ function described(effect: RoomEffect): string {
 
 /** Leaves out how the room saves its state, which depends on what it has in memory. */
 function visible({ effects }: Room): string[] {
-  const hidden = ['save', 'putRow', 'setAlarm', 'clearStorage']
+  const hidden = ['save', 'putRow', 'setAlarm']
   return effects.filter(({ kind }) => !hidden.includes(kind)).map(described)
 }
 
@@ -160,6 +164,11 @@ describe('under random sequences of actions', () => {
       fc.property(conversations, (steps) => {
         const [awake, evicted] = [new Room(TIGHT), new Room(TIGHT)]
         const conversationsOf = [new Conversation(awake, 'same'), new Conversation(evicted, 'same')]
+
+        // A room that wakes without rows does not know of its alarm, and may postpone it.
+        for (const { host } of [awake, evicted]) {
+          vi.spyOn(host, 'fireAlarmIfDue').mockReturnValue()
+        }
 
         for (const next of steps) {
           for (const conversation of conversationsOf) {

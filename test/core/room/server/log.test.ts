@@ -1,4 +1,5 @@
-// What a room remembers for the members that reconnect: each sender's tail, and those who have left.
+// What a room remembers for the members that reconnect: each sender's tail, and those who have
+// left.
 
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -17,7 +18,7 @@ import {
 } from '../../../../protocol/core/room/server/limits.ts'
 import { CLOSE_REVOKED } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../../protocol/core/wire/frames.ts'
-import { expectGone, Person, Room } from './members.ts'
+import { expectAgreement, expectGone, Person, Room } from './members.ts'
 
 const GENEROUS = { tokens: { perSecond: 1e6, burst: 1e6 }, bytes: { perSecond: 1e9, burst: 1e9 } }
 
@@ -344,6 +345,18 @@ describe('a member that has left', () => {
     bob.closesWith(CLOSE_REVOKED)
     expectGone(bob, 'closed')
   })
+})
+
+it('the close of a socket that the room could not see on waking spares its successor', () => {
+  const { room, alice, bob } = meeting()
+  const unseen = room.memberOf(bob)!
+  room.crashes()
+  alice.resumes(room)
+  bob.resumes(room)
+
+  room.host.dispatch({ kind: 'socketClosed', member: unseen, code: 1_006 }, room.nowMs)
+  expectAgreement(room)
+  expect(room.host.rows.size).toBe(0)
 })
 
 describe('storage', () => {

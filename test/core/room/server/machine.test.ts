@@ -220,7 +220,9 @@ describe('a reconnect', () => {
     expect(before?.closedWith).toEqual({ code: 4000 + REFUSAL.superseded, reason: 'superseded' })
 
     for (const other of [alice, carol]) {
-      expect(other.takeFrames('member')).toMatchObject([{ member: { address, state: 'connected' } }])
+      expect(other.takeFrames('member')).toMatchObject([
+        { member: { address, state: 'connected' } },
+      ])
     }
 
     expectAgreement(room)
@@ -247,7 +249,10 @@ describe('a reconnect', () => {
     expectClosed(new Person('dave').joins(room), 4005, 'room-full')
 
     expect(bob.resumes(room).takeFrames('welcome')).toMatchObject([{ resumed: true, address }])
-    expect(changesIn(alice.received.slice(seen)).map(({ state }) => state)).toEqual(['reconnecting', 'connected'])
+    expect(changesIn(alice.received.slice(seen)).map(({ state }) => state)).toEqual([
+      'reconnecting',
+      'connected',
+    ])
     expectAgreement(room)
   })
 
@@ -267,7 +272,10 @@ describe('a reconnect', () => {
     const credentials = new Uint8Array(CREDENTIALS_BYTES_MAX).fill(1)
     bob.resumes(room, { credentials })
 
-    expect(alice.received.slice(-2)).toMatchObject([{ member: { state: 'closed' } }, { member: { credentials } }])
+    expect(alice.received.slice(-2)).toMatchObject([
+      { member: { state: 'closed' } },
+      { member: { credentials } },
+    ])
     expectAgreement(room)
   })
 

@@ -96,7 +96,7 @@ interface JoinOptions {
 
 export class Person {
   readonly peer = new Uint8Array(32)
-  session = new Uint8Array(16)
+  session = new Uint8Array(16).fill(0xff)
   metadata = new Uint8Array()
   /** The frames that were received on the current socket. */
   received: Frame[] = []
@@ -186,7 +186,11 @@ export class Person {
   }
 
   appends(text: string, number = 1): void {
-    this.sends({ kind: 'append', mark: { number, seenAtMs: this.view.positionMs }, payload: utf8(text) })
+    this.sends({
+      kind: 'append',
+      mark: { number, seenAtMs: this.view.positionMs },
+      payload: utf8(text),
+    })
   }
 
   awaits(...members: Person[]): this {

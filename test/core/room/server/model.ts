@@ -172,7 +172,11 @@ export class Conversation {
       case 'broadcast':
         return { kind: 'broadcast', address: 0, payload: new Uint8Array(plan.bytes) }
       case 'append':
-        return { kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload: new Uint8Array(plan.bytes) }
+        return {
+          kind: 'append',
+          mark: { number: 1, seenAtMs: 0 },
+          payload: new Uint8Array(plan.bytes),
+        }
       case 'metadata':
         return { kind: 'metadata', address: 0, metadata: Uint8Array.from(plan.metadata) }
       case 'sweep':
