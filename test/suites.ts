@@ -20,7 +20,7 @@ const EXPENSIVE = [
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
   'core/{link/encryption,load-balancing/strategies}.sim',
-  'core/room/{client/send-queue,host.sim,server/churn.sim,server/invariants}',
+  'core/room/{client/send-queue,host.sim,server/invariants}',
   'core/streams/schedules',
   'dag/dag.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
