@@ -205,7 +205,6 @@ export class RoomTransport {
     }
 
     this.#outbox.removeMember(member)
-    this.#finishFlushIfDone()
 
     // Even a guest may have a key, from an earlier stay as a member.
     const isBanned = departure === 'revoked'
@@ -226,6 +225,8 @@ export class RoomTransport {
         this.#reportMissed(sender)
       }
     }
+
+    this.#finishFlushIfDone()
   }
 
   /** Someone who had left already has been banned. */
@@ -466,12 +467,8 @@ export class RoomTransport {
     const reject = (reason: Rejection) => rejectAndCount(this.#client, { handling }, reason)
 
     if (body.kind === 'frame') {
-      return this.#whenListed(from, stay, size, reject, () => {
-        // Whatever becomes of it here is not the sender's concern, as with a frame from the log.
-        const finish = () => handling.finish()
-        handling.accept()
-        this.#receiveFrame(from, body.frame, via, { accept() {}, reject: finish, finish })
-      })
+      const receive = () => this.#receiveFrame(from, body.frame, via, handling)
+      return this.#whenListed(from, stay, size, reject, receive)
     }
 
     const answer = () => {
@@ -550,8 +547,7 @@ export class RoomTransport {
     const frame = sender && readFrame(sender.origin, bytes)
 
     if (sender === undefined || frame === undefined || frame.header.kind === 'presence') {
-      this.#client.dropped(sender ? 'malformed' : 'not-a-member')
-      return handling.finish()
+      return rejectAndCount(this.#client, { handling }, sender ? 'invalid' : 'not-in-room')
     }
 
     const { header } = frame
@@ -561,8 +557,7 @@ export class RoomTransport {
 
     // If we drop a broadcast, we will ask for it again.
     if (isOverloaded) {
-      this.#client.dropped('overloaded')
-      return handling.finish()
+      return rejectAndCount(this.#client, { handling }, 'overloaded')
     }
 
     const opening =
@@ -627,8 +622,11 @@ export class RoomTransport {
       inbox.opening.delete(mark.number)
       this.#watch(sender)
 
-      if (message === undefined) {
+      // Its sender must not count on us for a broadcast of which we have no record.
+      if (message === undefined && inbox.has(mark.number)) {
         handling.finish()
+      } else if (message === undefined) {
+        handling.reject(this.#isReceiving ? 'invalid' : 'not-in-room')
       }
     }
   }

@@ -5,7 +5,6 @@
 import type { WaypostClient } from '../../../client/core/client.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import type { LongRun, LongRunResult } from '../../support/long-run.ts'
 import {
   GOALS,
@@ -42,7 +41,7 @@ interface Member {
   readonly page: Page
   waypost?: Waypost
   room?: Room<Cursor>
-  slot?: number
+  sinceMs?: number
   /** The number of members that were in the room when it said hello. */
   greeted?: number
 }
@@ -128,8 +127,9 @@ export class CrowdedRoom {
   /** The member that the next newcomer asks for the room key is frozen. */
   async newcomerWithFrozenMember() {
     // Members that join close together can reach the edge in any order.
-    const parentSlot = Math.floor((this.#members.length - 1) / 8)
-    const parent = this.#members.find(({ slot }) => slot === parentSlot) as Member
+    const byAge = this.#members.toSorted((one, other) => Number(one.sinceMs) - Number(other.sinceMs))
+    const parent = byAge[Math.floor((byAge.length - 1) / 8)] as Member
+
     parent.page.sleep(8_000, false)
 
     const result = await this.newcomer(1)
@@ -234,7 +234,7 @@ export class CrowdedRoom {
     const { rooms } = this.#product.getClient(member.waypost) as WaypostClient
     const active = rooms.byName.get(room.name)
     member.room = room
-    member.slot = addressSlot(active?.connection.machine.address ?? 0)
+    member.sinceMs = active?.connection.machine.firstSinceMs ?? 0
 
     room.on('missed', () => this.missedEvents++)
     room.on('update', ({ presence }) => {

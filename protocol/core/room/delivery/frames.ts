@@ -139,7 +139,7 @@ const GRANT = t.record({
 
 export type Grant = t.Infer<typeof GRANT>
 
-const keyIds = t.list(t.sized(t.text, t.u8))
+const keyIds = t.list(t.sized(t.text, t.u8), { count: t.u16 })
 
 export const ROOM_MESSAGE = t.record({
   room: t.sized(t.text),
@@ -156,8 +156,8 @@ export const ROOM_MESSAGE = t.record({
 
     /** `isFromSender` means that the receiver has used these keys, and so must have them. */
     keysWanted: { isFromSender: t.flag, ids: keyIds },
-    keys: { grants: t.list(GRANT) },
-    keysRefused: { ids: keyIds },
+    /** Of the `refused` keys, their sender will never give more than this. */
+    keys: { refused: keyIds, grants: t.list(GRANT) },
   }),
 })
 

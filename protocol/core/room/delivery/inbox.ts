@@ -284,10 +284,10 @@ export class Inbox<Message> {
     }
 
     sequence.broadcasts.shift()
-    sequence.lastBroadcast = broadcast.number
     this.#heldBytes -= broadcast.bytes
 
     if (broadcast.message !== undefined) {
+      sequence.lastBroadcast = broadcast.number
       this.#host.deliver(broadcast.message)
     }
 

@@ -64,7 +64,7 @@ export interface KeyHolder {
   readonly sinceMs: number
 }
 
-export type KeyMessage = BodyOf<'keysWanted' | 'keys' | 'keysRefused'>
+export type KeyMessage = BodyOf<'keysWanted' | 'keys'>
 export type KeyUse = 'messages' | 'presence'
 
 export interface KeysHost<Member> {
@@ -342,22 +342,17 @@ export class RoomKeys<Member extends KeyHolder> {
   // ---- giving keys ------------------------------------------------------------------------------
 
   async receive(from: Member, message: KeyMessage): Promise<void> {
-    switch (message.kind) {
-      case 'keysWanted':
-        return this.#answer(from, message)
+    if (message.kind === 'keysWanted') {
+      return this.#answer(from, message)
+    }
 
-      case 'keys': {
-        const grants = message.grants.slice(0, REQUEST_IDS_MAX)
-        await Promise.all(grants.map((grant) => this.#accept(from, grant)))
-        return
+    const grants = message.grants.slice(0, REQUEST_IDS_MAX)
+    await Promise.all(grants.map((grant) => this.#accept(from, grant)))
+
+    for (const id of message.refused) {
+      if (this.#wishes.get(id)?.sender === from) {
+        this.#fulfil(id, undefined)
       }
-
-      case 'keysRefused':
-        for (const id of message.ids) {
-          if (this.#wishes.get(id)?.sender === from) {
-            this.#fulfil(id, undefined)
-          }
-        }
     }
   }
 
@@ -368,8 +363,14 @@ export class RoomKeys<Member extends KeyHolder> {
 
     this.#forgetOldKeys()
     const ids = new Set(allIds.slice(0, REQUEST_IDS_MAX))
-    const named = [...ids].filter((id) => id !== FRESH)
-    this.#serve(asker, ids)
+
+    // Of a key that we have used ourselves, we will never have more to give than now.
+    const refused = [...(isFromSender ? ids : [])].filter((id) => {
+      const key = this.#known.get(id)
+      return key?.secret === undefined || (key.readers.length > 0 && !this.#mayRead(asker, key))
+    })
+
+    this.#give(asker, this.#takeAvailable(asker, ids), refused)
 
     // This makes us ask our own parent, unless we are doing that already.
     if (ids.has(FRESH)) {
@@ -380,21 +381,11 @@ export class RoomKeys<Member extends KeyHolder> {
     if (open.length > 0) {
       this.#requests.set(asker, new Set(open))
     }
-
-    // We have given all that we ever will of a key that we have used ourselves.
-    const refused = named.filter((id) => {
-      const key = this.#known.get(id)
-      return key === undefined || (key.readers.length > 0 && !this.#mayRead(asker, key))
-    })
-
-    if (isFromSender && refused.length > 0) {
-      void this.#host.send(asker, { kind: 'keysRefused', ids: refused })
-    }
   }
 
   #serveRequests(): void {
     for (const [asker, ids] of this.#requests) {
-      this.#serve(asker, ids)
+      this.#give(asker, this.#takeAvailable(asker, ids))
 
       if (ids.size === 0) {
         this.#requests.delete(asker)
@@ -402,8 +393,8 @@ export class RoomKeys<Member extends KeyHolder> {
     }
   }
 
-  /** Gives the member those of the keys that it may have, and takes them out of `ids`. */
-  #serve(asker: Member, ids: Set<string>): void {
+  /** Returns those of the keys that the member may have, and takes them out of `ids`. */
+  #takeAvailable(asker: Member, ids: Set<string>): RoomKey[] {
     const shared = this.#shared
     const fresh = shared && shared.expiresAtMs - this.#host.nowMs() > LEAD_MS ? shared : undefined
     const keys = new Set<RoomKey>()
@@ -411,13 +402,18 @@ export class RoomKeys<Member extends KeyHolder> {
     for (const id of ids) {
       const key = id === FRESH ? fresh : this.#known.get(id)
 
-      if (key !== undefined && (this.#mayRead(asker, key) || this.#isInUse(key, 'presence'))) {
+      if (key !== undefined && (this.#mayRead(asker, key) || this.#isPresenceKey(key))) {
         ids.delete(id)
         keys.add(key)
       }
     }
 
-    this.#give(asker, [...keys])
+    return [...keys]
+  }
+
+  /** Even this part must not go to a member whose leave the key's maker has seen before us. */
+  #isPresenceKey(key: RoomKey): boolean {
+    return key.madeAtMs <= this.seenAtMs && this.#isInUse(key, 'presence')
   }
 
   #mayRead({ connectionId }: Member, { secret, readers, madeAtMs }: RoomKey): boolean {
@@ -427,23 +423,20 @@ export class RoomKeys<Member extends KeyHolder> {
     return secret !== undefined && isAllowed
   }
 
-  #give(member: Member, keys: readonly RoomKey[]): void {
-    // The part for presence, too, must not go to a member whose leave we have not seen yet.
-    const grants = keys
-      .filter((key) => this.#mayRead(member, key) || key.madeAtMs <= this.seenAtMs)
-      .map((key): Grant => {
-        const { madeAtMs, readers } = key
-        const secret = this.#mayRead(member, key) ? key.secret : undefined
+  #give(member: Member, keys: readonly RoomKey[], refused: readonly string[] = []): void {
+    const grants = keys.map((key): Grant => {
+      const { madeAtMs, readers } = key
+      const secret = this.#mayRead(member, key) ? key.secret : undefined
 
-        // Only the key with which we send ourselves has a deadline that follows the leaves.
-        const remainingMs = key === this.#shared ? key.expiresAtMs - this.#host.nowMs() : 0
-        const usableMs = Math.max(0, Math.floor(remainingMs))
+      // Only the key with which we send ourselves has a deadline that follows the leaves.
+      const remainingMs = key === this.#shared ? key.expiresAtMs - this.#host.nowMs() : 0
+      const usableMs = Math.max(0, Math.floor(remainingMs))
 
-        return { isWhole: !!secret, secret: secret ?? key.presencePart, madeAtMs, usableMs, readers }
-      })
+      return { isWhole: !!secret, secret: secret ?? key.presencePart, madeAtMs, usableMs, readers }
+    })
 
-    if (grants.length > 0 && this.#members.has(member)) {
-      void this.#host.send(member, { kind: 'keys', grants })
+    if (grants.length + refused.length > 0 && this.#members.has(member)) {
+      void this.#host.send(member, { kind: 'keys', refused, grants })
     }
   }
 

@@ -47,6 +47,9 @@ const SUBMITTED_BYTES_MAX = 128 * KIB
 const KEPT_BYTES_MAX = MIB
 const KEPT_OVERHEAD_BYTES = 512
 
+/** After these errors, a member certainly does not have the message. */
+const REFUSALS = ['declined', 'not-allowed', 'queue-full']
+
 export interface OutboxHost<Member> {
   /** A `broadcast` has a plaintext, and is sealed with the key for those who are members now. */
   seal(kind: 'broadcast' | 'cancelled' | 'notice', place: Place, body?: Uint8Array): Promise<Uint8Array>
@@ -398,7 +401,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       return
     }
 
-    if (broadcast.failure === undefined || broadcast.failure.code === 'declined') {
+    if (broadcast.failure === undefined || REFUSALS.includes(broadcast.failure.code)) {
       const problem = 'nobody confirmed the message; it may still arrive'
       broadcast.failure = error ?? new WaypostError('peer-unreachable', problem)
     }
