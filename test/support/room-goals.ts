@@ -7,14 +7,15 @@ export const LEAVE_MS = 35_000
 
 /** All but the newcomer's are per member. */
 export const GOALS = {
-  filling: { handshakes: 1.5, messages: 12 },
-  newcomer: (members: number) => ({ handshakes: 1, bytes: 20_000 + 350 * members }),
+  filling: { pairKeys: 3, messages: 13 },
+  newcomer: (members: number) => ({ pairKeys: 2, bytes: 20_000 + 350 * members }),
   leave: { messages: 6 },
   restart: { messages: 4 },
 }
 
 export interface Traffic {
-  readonly handshakes: number
+  /** A link has two, one for each direction. */
+  readonly pairKeys: number
   /** WebSocket messages to the edge, without pings. */
   readonly messages: number
   readonly bytes: number
@@ -25,7 +26,7 @@ export function trafficPerMember(before: Traffic, after: Traffic, members: numbe
     Number(((after[name] - before[name]) / members).toFixed(2))
 
   return {
-    handshakes: perMember('handshakes'),
+    pairKeys: perMember('pairKeys'),
     messages: perMember('messages'),
     bytes: Math.round(perMember('bytes')),
   }

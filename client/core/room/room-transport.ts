@@ -36,7 +36,7 @@ import {
 } from '../../../protocol/core/room/delivery/frames.ts'
 import { HELD_BYTES_MAX, Inbox } from '../../../protocol/core/room/delivery/inbox.ts'
 import { type KeyUse, RoomKeys } from '../../../protocol/core/room/delivery/keys.ts'
-import { TICK_MS } from '../../../protocol/core/room/delivery/limits.ts'
+import { tickIntervalMs } from '../../../protocol/core/room/delivery/limits.ts'
 import { Outbox } from '../../../protocol/core/room/delivery/outbox.ts'
 import type { Mark } from '../../../protocol/core/wire/client-frames.ts'
 import { type Rejection, SERVICE_ROOM } from '../../../protocol/core/wire/frame-registry.ts'
@@ -94,7 +94,7 @@ interface Sender {
   lastUnreliable: number
   /** The presence in the roster that we have read, or are reading. */
   presenceFrame?: Uint8Array | undefined
-  isReadingPresence?: boolean
+  isCheckingPresence?: boolean
 }
 
 export class RoomTransport {
@@ -103,14 +103,16 @@ export class RoomTransport {
   readonly #origin: Origin
   readonly #keys: RoomKeys<KnownMember>
   readonly #outbox: Outbox<KnownMember>
-  readonly #reportFailure: (error: unknown) => void
+  readonly #reportFailure: (error: unknown) => undefined
 
   /** By `endpointKey`. */
   readonly #senders = new Map<string, Sender>()
   readonly #formerSenders = new BoundedMap<string, Sender>(FORMER_SENDERS_MAX)
   /** Those whose inbox may be waiting for something. */
   readonly #waiting = new Set<Sender>()
-  #ticker: ReturnType<typeof setInterval> | undefined
+  #ticker: ReturnType<typeof setTimeout> | undefined
+  /** How long it last took to check a signature, which shows how busy this device is. */
+  #checkMs = 0
 
   /** What the links are still sending for us, each with its recipient. */
   readonly #linkSends = new Map<Promise<unknown>, Endpoint>()
@@ -642,43 +644,51 @@ export class RoomTransport {
     }
   }
 
-  /** Reads a member's presence in the roster. While that takes time, only the newest waits. */
+  /** Reads a member's presence in the roster. While one is being checked, only the newest waits. */
   async readPresence(member: KnownMember): Promise<void> {
     const sender = this.#findSender(member)
-    if (sender === undefined || sender.isReadingPresence) {
+    if (sender === undefined || sender.isCheckingPresence) {
       return
     }
 
-    sender.isReadingPresence = true
+    sender.isCheckingPresence = true
 
     while (this.#isReceiving && sender.presenceFrame !== sender.member.metadata) {
       sender.presenceFrame = sender.member.metadata
-      await this.#openPresence(sender, sender.presenceFrame).catch(this.#reportFailure)
+      const frame = readFrame(sender.origin, sender.presenceFrame)
+
+      // A later presence must not wait for the key of this one, which may never come.
+      if (frame?.header.kind === 'presence' && (await this.#isSigned(sender, frame))) {
+        this.#openPresence(sender, frame, frame.header.version).catch(this.#reportFailure)
+      }
     }
 
-    sender.isReadingPresence = false
+    sender.isCheckingPresence = false
   }
 
-  async #openPresence(sender: Sender, bytes: Uint8Array): Promise<void> {
-    const frame = readFrame(sender.origin, bytes)
-    if (frame?.header.kind !== 'presence' || !(await this.#isSigned(sender, frame))) {
-      return
-    }
-
+  async #openPresence(sender: Sender, frame: RoomFrame, version: number): Promise<void> {
+    const { member, presenceFrame } = sender
     const askedAtMs = nowMs()
     const plaintext = await this.#decrypt(sender, frame)
     const [presence] = plaintext ? tryDecodeCbor(plaintext) : []
 
     if (typeof presence === 'object' && presence !== null) {
-      this.#receivePresence(sender.member, { version: frame.header.version, presence }, 'edge')
-    } else if (nowMs() > askedAtMs + LONG_WAIT_MS && this.#keys.has(sender.member)) {
-      sender.presenceFrame = undefined // Nobody could be reached for its key, so we try again.
+      return this.#receivePresence(member, { version, presence }, 'edge')
+    }
+
+    // Nobody could be reached for its key, so we try again.
+    const isStillWanted = this.#keys.has(member) && sender.presenceFrame === presenceFrame
+    if (isStillWanted && nowMs() > askedAtMs + LONG_WAIT_MS) {
+      sender.presenceFrame = undefined
+      await this.readPresence(member)
     }
   }
 
   async #isSigned({ getVerify }: Sender, frame: RoomFrame): Promise<boolean> {
-    const verify = await getVerify()
+    const verify = await getVerify().catch(this.#reportFailure)
+    const startedAtMs = nowMs()
     const isSigned = verify !== undefined && (await frame.verify(verify))
+    this.#checkMs = nowMs() - startedAtMs
 
     if (!isSigned) {
       this.#client.dropped('signature')
@@ -746,7 +756,7 @@ export class RoomTransport {
 
   #keepTicking(): void {
     if (!this.#hasEnded) {
-      this.#ticker ??= setInterval(() => this.#tick(), TICK_MS)
+      this.#ticker ??= setTimeout(() => this.#tick(), tickIntervalMs(this.#checkMs))
     }
   }
 
@@ -760,10 +770,13 @@ export class RoomTransport {
     }
 
     const areBusy = [this.#keys.tick(), this.#outbox.tick(), this.#waiting.size > 0]
-    if (!areBusy.includes(true)) {
-      clearInterval(this.#ticker)
-      this.#ticker = undefined
+    this.#ticker = undefined
+
+    if (areBusy.includes(true)) {
+      this.#keepTicking()
     }
+
+    this.#checkMs /= 2 // It may be out of date.
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -802,7 +815,7 @@ export class RoomTransport {
   /** Called when the room's socket has closed for good. */
   end(error: WaypostError): void {
     this.#hasEnded = true
-    clearInterval(this.#ticker)
+    clearTimeout(this.#ticker)
     this.#outbox.close(interruptedError(error))
 
     for (const reject of this.#calls) {

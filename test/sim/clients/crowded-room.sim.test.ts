@@ -11,7 +11,7 @@ it('slows down under overload, but loses nothing and does not multiply its traff
   expect((await measureOverload(30)).faults).toEqual([])
 })
 
-it('sends to each member over a slow uplink without repeating the handshakes', async () => {
+it('sends to each member over a slow uplink without repeating its cards and keys', async () => {
   const room = await CrowdedRoom.create()
   await room.fill(40)
 

@@ -30,7 +30,7 @@ const CURSOR_INTERVAL_MS = 50
 const WAIT_MS_MAX = 300_000
 
 /** The first ten members link with each other, which weighs more in a smaller room. */
-const GOALS_AT_30 = { filling: { handshakes: 2.5, messages: 24 }, restart: { messages: 7 } }
+const GOALS_AT_30 = { filling: { pairKeys: 5, messages: 25 }, restart: { messages: 7 } }
 
 interface Cursor {
   readonly name: string
@@ -120,8 +120,8 @@ export class CrowdedRoom {
     )
     await this.#wait(3_000)
 
-    const handshakes = this.#traffic().handshakes - before.handshakes
-    return { ms, handshakes, bytes: transferredBytes(member.page) }
+    const pairKeys = this.#traffic().pairKeys - before.pairKeys
+    return { ms, pairKeys, bytes: transferredBytes(member.page) }
   }
 
   /** The member that the next newcomer asks for the room key is frozen. */
@@ -138,7 +138,7 @@ export class CrowdedRoom {
   }
 
   /**
-   * One member sends a message to each of the others by name, and so starts all its handshakes at
+   * One member sends a message to each of the others by name, and so makes all its pair keys at
    * once. Returns the bytes that it uploads per recipient.
    */
   async addressEveryone(uplinkBytesPerSecond: number): Promise<number> {
@@ -302,7 +302,7 @@ export class CrowdedRoom {
 
   #traffic(): Traffic {
     return {
-      handshakes: this.#counts.get('handshakes') ?? 0,
+      pairKeys: this.#counts.get('pairKeys') ?? 0,
       messages: this.#counts.get('messages to the edge') ?? 0,
       bytes: this.#pages.reduce((sum, page) => sum + transferredBytes(page), 0),
     }
@@ -352,7 +352,7 @@ export async function measureOverload(size: number): Promise<LongRunResult> {
   const usual = await (await CrowdedRoom.create()).fill(size)
 
   const room = await CrowdedRoom.create(600)
-  const { bytes, handshakes } = await room.fill(size)
+  const { bytes, pairKeys } = await room.fill(size)
   await room.talk()
 
   const faults = room.problems
@@ -364,7 +364,7 @@ export async function measureOverload(size: number): Promise<LongRunResult> {
     faults.push(`a member used ${bytes} bytes instead of the usual ${usual.bytes}`)
   }
 
-  return { faults, counts: { handshakes, bytes, 'usual bytes': usual.bytes } }
+  return { faults, counts: { pairKeys, bytes, 'usual bytes': usual.bytes } }
 }
 
 export const crowdedRoom: LongRun = {

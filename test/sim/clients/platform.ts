@@ -58,7 +58,7 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
     kem: {
       ...kem,
       encapsulate(...what) {
-        realm().stage.count('handshakes')
+        realm().stage.count('pairKeys')
         return delayed(kem.encapsulate(...what))
       },
     },

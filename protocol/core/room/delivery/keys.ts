@@ -37,7 +37,7 @@ const LEAD_MS = 10_000
 const TREE_CHILDREN = 8
 
 /** The wait for a member to acknowledge our request. It doubles with each member that we ask. */
-const PATIENCE_TICKS = 4
+const PATIENCE_TICKS = 2
 /** In a small room the key is usually on its way already, so we wait this long before we ask. */
 const FIRST_ASK_TICKS = 2
 const GIVE_UP_TICKS = 60
