@@ -24,7 +24,7 @@ const EXPENSIVE = [
   'connections/{limits.sim,topology}',
   'contract/{documents/durability,mail/devices,mail/outcomes}.sim',
   'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
-  'core/{link/encryption,load-balancing/strategies}.sim',
+  'core/load-balancing/strategies.sim',
   'core/room/{client/send-queue,host.sim,server/invariants}',
   'core/streams/schedules',
   'dag/dag.sim',
@@ -62,7 +62,6 @@ const STANDARD = [
   'core/edge-connection/transport.client',
   'contract/rooms/file-labels.client',
   'core/api/forgery.client',
-  'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
   'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
@@ -104,7 +103,7 @@ const INTEGRATION = [
 
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
-  'core/{access,admission,secure-link}/*.client',
+  'core/{access,admission}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
   'project/cli/serve-bodies.build',

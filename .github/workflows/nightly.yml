@@ -33,7 +33,7 @@ jobs:
       # Runs that need network namespaces, ProVerif or SeaweedFS are started by hand.
       matrix:
         run:
-          - core --clients --links --rooms --streams
+          - core --clients --streams
           - core --properties --fuzz --crowd --flood --outages
           - faults --scenarios --evicting
           - faults --served --server-crash --server-restart

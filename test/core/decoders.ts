@@ -6,7 +6,6 @@ import { parseOffer } from '../../client/core/channels/files/offer.ts'
 import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
-import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import {
@@ -23,23 +22,17 @@ import {
 import { parseEdges } from '../../protocol/core/edge/settings/edge-list.ts'
 import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
-import { unpackDatagram } from '../../protocol/core/link/datagrams.ts'
-import { decodeLogged } from '../../protocol/core/room/delivery/logged-message.ts'
-import { readPosition } from '../../protocol/core/room/delivery/messages.ts'
-import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
-import { KEY_MESSAGE } from '../../protocol/core/room/key/messages.ts'
+import { CREDENTIALS } from '../../protocol/core/identity/credentials.ts'
+import { CARD, LINK_FRAME, PACKET } from '../../protocol/core/link/frames.ts'
+import {
+  BROADCAST_BODY,
+  POSITION,
+  ROOM_CREDENTIALS,
+  ROOM_MESSAGE,
+  readFrame,
+} from '../../protocol/core/room/delivery/frames.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
-import {
-  readAuth,
-  readHandshakeType,
-  readM1,
-  readM2,
-  readM3,
-} from '../../protocol/core/session/handshake/layout.ts'
-import { readPathMessage } from '../../protocol/core/session/handshake/path-joiner.ts'
-import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
-import { readHeader } from '../../protocol/core/session/records/layout.ts'
 import { decodeStreams } from '../../protocol/core/streams/frames.ts'
 import { decodeProfile } from '../../protocol/core/webrtc/paths/profile.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
@@ -47,7 +40,9 @@ import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/clie
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { tryDecodeSignal } from '../../protocol/core/wire/signal-frames.ts'
-import { type Decoders, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
+import { type Decoders, ofCodec, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
+
+const ORIGIN = { room: 'lobby', session: new Uint8Array(16), stay: 1 }
 
 export const decoders: Decoders = {
   'protocol/core/wire/frames.ts': { frame: roundTrip(decode, encode), tryDecode },
@@ -72,34 +67,24 @@ export const decoders: Decoders = {
   'protocol/core/edge/settings/edge-list.ts': { parseEdges: ofJson(parseEdges) },
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
-  'protocol/core/room/key/frames.ts': { readFrame, unpad },
-  'protocol/core/room/key/messages.ts': { keyMessage: (bytes) => t.tryDecode(KEY_MESSAGE, bytes) },
-  'protocol/core/link/datagrams.ts': {
-    datagram: (bytes) => unpackDatagram(bytes, undefined).data,
+  'protocol/core/identity/credentials.ts': { credentials: ofCodec(CREDENTIALS) },
+  'protocol/core/link/frames.ts': {
+    linkFrame: ofCodec(LINK_FRAME),
+    card: ofCodec(CARD),
+    packet: ofCodec(PACKET),
   },
-  'protocol/core/room/delivery/logged-message.ts': { decodeLogged },
-  'protocol/core/room/delivery/messages.ts': {
-    position: (bytes) => readPosition(decodeCbor(bytes)[0]),
+  'protocol/core/room/delivery/frames.ts': {
+    readFrame: (bytes) => readFrame(ORIGIN, bytes)?.header,
+    roomCredentials: ofCodec(ROOM_CREDENTIALS),
+    broadcastBody: ofCodec(BROADCAST_BODY),
+    roomMessage: ofCodec(ROOM_MESSAGE),
+    position: ofCodec(POSITION),
   },
   'protocol/core/room/origin.ts': { readOrigin },
   'protocol/core/room/upgrade-headers.ts': {
     offeredJoin: ofText(offeredJoin),
     offeredPass: ofText(offeredPass),
   },
-  'protocol/core/session/handshake/layout.ts': {
-    readHandshakeType,
-    readM1,
-    readM2,
-    readM3,
-    readAuth,
-  },
-  'protocol/core/session/handshake/path-joiner.ts': {
-    readPathMessage: (bytes) => readPathMessage('join', bytes) ?? readPathMessage('accept', bytes),
-  },
-  'protocol/core/session/key-exchange/dtls-fingerprint.ts': {
-    fingerprintOf: ofText(parseFingerprint),
-  },
-  'protocol/core/session/records/layout.ts': { readHeader },
   'protocol/core/streams/frames.ts': { decodeStreams },
   'protocol/core/webrtc/paths/profile.ts': { decodeProfile },
   'client/core/base/deflate.ts': {

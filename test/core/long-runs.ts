@@ -9,11 +9,11 @@ import { simulateRouting } from '../../bench/routing/simulation.ts'
 import { root } from '../../scripts/paths.ts'
 import { crowdedRoom, measureOverload } from '../sim/clients/crowded-room.ts'
 import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
-import { playSchedules } from '../sim/play-schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { playOutages } from './failover/outages.ts'
 import { floodAsAProgram } from './flood/program.ts'
 import { measureRealRoom } from './room/real-room.ts'
+import { playStreamSchedules } from './streams/schedule.ts'
 import { meetVisitors } from './webrtc/visitors.ts'
 
 function vitest(args: readonly string[], variables: Record<string, number>): LongRunResult {
@@ -60,13 +60,8 @@ export const runs: LongRuns = {
   'overloaded-room': { size: 30, run: measureOverload },
   /** Checks the counts of `crowded-room` with N real clients against workerd. */
   'real-room': { size: 100, run: (size, { print }) => measureRealRoom(size, print) },
-  /**
-   * The next three entries run random schedules for encrypted links in one room, for links in
-   * several rooms, and for streams.
-   */
-  links: { size: 10_000, run: (count, options) => playSchedules('links', count, options) },
-  rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
-  streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
+  /** Runs random schedules of streams over two links. */
+  streams: { size: 10_000, run: (count, { seed }) => playStreamSchedules(count, seed) },
   /** Runs the property tests of all machines N times, with a different seed each time. */
   properties: { size: 10, run: (times, { seed }) => repeatProperties(times, seed) },
   /** Sends a room N times as many hostile frames as `npm test -- --all` does. */

@@ -2,7 +2,9 @@
 
 export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'The fuzzed decoders are built from it, or it only calls formats that are fuzzed.': [
-    'client/core/room/key-session.ts',
+    'client/core/incoming.ts',
+    'client/core/link/secure-carriers.ts',
+    'client/core/room/room-transport.ts',
     'client/dag/messenger.ts',
     'client/dag/vertices.ts',
     'client/dht/mesh/mesh.ts',
@@ -17,7 +19,8 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/base/codec.ts',
     'protocol/core/base/frame-splitter.ts',
     'protocol/core/base/read-stream.ts',
-    'protocol/core/room/key/crypto/frame-cipher.ts',
+    'protocol/core/link/crypto/pair-keys.ts',
+    'protocol/core/link/machine.ts',
     'protocol/dag/crypto/wire.ts#decodeValue',
     'protocol/documents/host-writes.ts',
     'protocol/mail/crypto/decryption.ts',
@@ -90,8 +93,6 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/connections/frames.ts#parseEndpointKey',
     'protocol/core/access/access.ts#parseDocumentScope',
     'protocol/core/edge/error-response.ts#parseEdgeError',
-    'protocol/core/room/key/credentials.ts#readPasswordProof',
-    'protocol/core/room/key/credentials.ts#readPreimage',
     'protocol/monitoring/metrics.ts#readMetric',
     'protocol/monitoring/metrics.ts#readPercentile',
     'protocol/topics/message.ts#readOriginalId',

@@ -20,23 +20,6 @@ export interface Area {
 const within = (folder: string, ...names: string[]) => names.map((name) => `${folder}/${name}`)
 
 export const AREAS: Readonly<Record<string, Area>> = {
-  handshake: {
-    mutate: within(
-      'protocol/core/session/handshake',
-      'initiator.ts',
-      'responder.ts',
-      'key-schedule.ts',
-      'labels.ts',
-      'secrets.ts',
-      'session.ts',
-      'channel-binding.ts',
-      'path-joiner.ts',
-    ),
-    tests: [
-      'test/core/session/handshake/golden.test.ts',
-      'test/core/session/handshake/{erasure,inputs,handshake,attacks,path-joiner}.test.ts',
-    ],
-  },
   access: {
     mutate: [
       ...within('protocol/core/access', 'access.ts', 'lease.ts'),
@@ -84,45 +67,6 @@ export const AREAS: Readonly<Record<string, Area>> = {
   hpke: {
     mutate: within('protocol/core/crypto', 'hpke.ts', 'equal-macs.ts'),
     tests: ['test/core/crypto/{hpke,erasure}.test.ts'],
-  },
-  records: {
-    mutate: within(
-      'protocol/core/session/records',
-      'epoch.ts',
-      'key-update.ts',
-      'receiver.ts',
-      'record-layer.ts',
-      'replay-window.ts',
-      'sender.ts',
-    ),
-    tests: ['test/core/session/records/*.test.ts', 'test/core/session/handshake/golden.test.ts'],
-    skip: [
-      'pure with',
-      'with pure',
-      'mixed with',
-      'with mixed',
-      'of random bytes',
-      'agrees with a complete list',
-      'if any bit is flipped',
-    ],
-  },
-  'room-key': {
-    mutate: [
-      ...within(
-        'protocol/core/room/key',
-        'chain.ts',
-        'key-server.ts',
-        'key-store.ts',
-        'presence-keys.ts',
-      ),
-      ...within(
-        'protocol/core/room/key/crypto',
-        'frame-cipher.ts',
-        'password-proofs.ts',
-        'schedule.ts',
-      ),
-    ],
-    tests: ['test/core/room-key/{golden,golden-password,frames,machine,attacks}.test.ts'],
   },
   mail: {
     mutate: within(

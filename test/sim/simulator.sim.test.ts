@@ -1,8 +1,7 @@
-// Tests of the simulator itself: virtual time, random numbers and the network.
+// Tests of the simulator itself: virtual time, random numbers and latencies.
 
 import { describe, expect, it } from 'vitest'
 import { measuredLatency, seededLatency } from './latency.ts'
-import { Connection, GOOD_NETWORK, Network, POOR_NETWORK } from './network.ts'
 import { Random } from './random.ts'
 import { World } from './simulator.ts'
 
@@ -83,71 +82,5 @@ describe.each([
     expect(Math.abs(at(0.5) - 135)).toBeLessThan(25)
     expect(Math.abs(at(0.9) - 291)).toBeLessThan(45)
     expect(latency('node 3', 'node 7')).toBe(latency('node 7', 'node 3'))
-  })
-})
-
-describe('a simulated connection', () => {
-  function connection(conditions = POOR_NETWORK) {
-    const world = new World('line')
-    const network = new Network(world, conditions, () => 40)
-    const both = new Connection(network, 'a', 'b')
-    const received: string[] = []
-    const events = (who: string) => ({
-      message: (data: Uint8Array | string) => void received.push(`${who} ${data}`),
-      closed: (code: number, reason: string, clean: boolean) =>
-        void received.push(`${who} closed ${code} ${reason} ${clean}`),
-    })
-
-    both.a.events = events('a')
-    both.b.events = events('b')
-    return { world, network, both, received }
-  }
-
-  const numbers = (count: number) => Array.from({ length: count }, (_, i) => `b ${i}`)
-
-  it('delivers everything in order over a bad network', () => {
-    const { world, both, received } = connection()
-    for (let i = 0; i < 200; i++) {
-      both.a.send(`${i}`)
-    }
-
-    world.runs(20_000)
-    expect(received).toEqual(numbers(200))
-  })
-
-  it('delivers pending messages before it closes, and emits one close event at each end', () => {
-    const { world, both, received } = connection(GOOD_NETWORK)
-    both.a.send('0')
-    both.a.close(4_001, 'done')
-    both.a.send('never')
-    world.runs(1_000)
-    expect(received).toEqual(['b 0', 'b closed 4001 done true', 'a closed 4001 done true'])
-  })
-
-  it('can break either with a close event at both ends or silently', () => {
-    const closeEvents = connection(GOOD_NETWORK)
-    closeEvents.both.a.send('lost')
-    closeEvents.both.breaks()
-    closeEvents.world.runs(1_000)
-    expect(closeEvents.received.sort()).toEqual(['a closed 1006  false', 'b closed 1006  false'])
-    const untold = connection(GOOD_NETWORK)
-    untold.both.goesSilent()
-    untold.both.a.send('lost')
-    untold.world.runs(1_000_000)
-    expect(untold.received).toEqual([])
-  })
-
-  it('stalls during a partition, and resumes afterwards', () => {
-    const { world, network, both, received } = connection(GOOD_NETWORK)
-    both.a.send('0')
-    world.runs(1_000)
-    network.partition(['a'])
-    both.a.send('1')
-    both.a.send('2')
-    world.runs(10_000)
-    expect(received).toEqual(numbers(1))
-    network.heal()
-    world.runs(1_000)
-    expect(received).toEqual(numbers(3))
   })
 })

@@ -254,16 +254,18 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     user: JSON.stringify({ userId: bobId }),
   })
 
-  for (const { member } of machine.roster.upsert({
+  for (const event of machine.roster.apply({
     address: 99,
     peer,
     session,
-    joinPosition: 1,
-    connectedAtMs: 1,
+    state: 'connected',
+    sinceMs: 1,
+    changedAtMs: 1,
+    mark: { number: 0, seenAtMs: 0 },
     credentials: new Uint8Array(),
     metadata: new Uint8Array(),
   })) {
-    listener({ kind: 'arrived', member })
+    listener(event)
   }
 
   await expect(eve.channel('dm').send('I am Bob', { to: ada.id })).rejects.toThrow()

@@ -277,7 +277,7 @@ it('a peer that has left the room cannot exchange messages with the application 
 
   // An honest client would not send either, so Eve modifies hers.
   const linkToAda = getClient(eve).links.findByPeer(getFeatureHost(ada, 'test').self.id)
-  Object.defineProperty(linkToAda?.rights, 'forApplication', { value: undefined })
+  Object.defineProperty(linkToAda, 'access', { value: undefined })
   expect(await codeOf(eve.channel('chat').send('outside', { to: ada.id }))).toBe('not-allowed')
   expect(received).toEqual(['inside'])
 })

@@ -8,7 +8,6 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { UNACKNOWLEDGED } from '../../../client/core/link/handling.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -38,8 +37,8 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
   // The edge tells Bob that everything in the log comes from Ada.
   connection.setFilter({
     onEvent: (event) =>
-      event.kind === 'logEntry' && event.entry.kind === 'frame'
-        ? listener({ ...event, entry: { ...event.entry, member: adaAtBob } })
+      event.kind === 'received' && event.frameKind === 'logged'
+        ? listener({ ...event, member: adaAtBob })
         : listener(event),
   })
   await evesRoom.channel('votes').send('no')
@@ -48,21 +47,17 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
   await expect.poll(() => heard).toEqual([[ada.id, 'yes']])
 
   // It then puts a presence that Eve has sealed into Ada's entry of the roster.
-  const plaintext = encodeCbor([{ vote: 'no' }], 'presence')
-  const { keys } = getClient(eve).rooms.views.get(name)!.frames
-  adaAtBob.metadata = (await keys.seal({
-    kind: 'presence',
-    priorityIndex: 0,
-    counter: 99,
-    plaintext,
-  }))!
+  const eveAtBob = machine.roster.get(eve.connectionId)!
+  evesRoom.updatePresence({ vote: 'no' })
+  const voteOf = (peer: Waypost) => bobsRoom.peers.find(({ id }) => id === peer.id)?.presence.vote
+  await expect.poll(() => voteOf(eve)).toBe('no')
+  adaAtBob.metadata = eveAtBob.metadata
   listener({ kind: 'entryChanged', member: adaAtBob })
   await expect.poll(forgeries).toBe(2)
 
-  const adasVote = () => bobsRoom.peers.find(({ id }) => id === ada.id)?.presence.vote
-  expect(adasVote()).toBe('none')
+  expect(voteOf(ada)).toBe('none')
   adasRoom.updatePresence({ vote: 'yes' })
-  await expect.poll(adasVote).toBe('yes')
+  await expect.poll(() => voteOf(ada)).toBe('yes')
 })
 
 it("sends nothing to a peer that has been given the recipient's former connection id", async () => {
@@ -113,7 +108,7 @@ it("accepts no reply from a peer that has been given the recipient's former conn
 })
 
 it("offers no file to a peer that is given the recipient's connection id while the code for streams is loading", async () => {
-  const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+  const { name, clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
   const [ada, bob, eve] = clients as [Waypost, Waypost, Waypost]
   const stolen: string[] = []
   rooms[2]!
@@ -127,8 +122,11 @@ it("offers no file to a peer that is given the recipient's connection id while t
   // reuse his connection id.
   client.openStream = (endpoint) => {
     const opening = openStream(endpoint)
-    links.end(links.all.get(bob.connectionId)!)
-    links.all.set(bob.connectionId, links.all.get(eve.connectionId)!)
+    links.end(links.findByPeer(bob.id)!)
+
+    const { connection, members } = client.rooms.byName.get(name)!
+    const member = members.find(({ id }) => id === eve.id)!
+    connection.listener({ kind: 'arrived', member: { ...member, connectionId: bob.connectionId } })
 
     return opening
   }
@@ -136,6 +134,5 @@ it("offers no file to a peer that is given the recipient's connection id while t
   const code = await codeOf(
     rooms[0]!.channel('files').sendFile(new Blob(['secret']), { to: bob.id }),
   )
-  links.all.delete(bob.connectionId)
   expect([code, stolen]).toEqual(['peer-unreachable', []])
 })

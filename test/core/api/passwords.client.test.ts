@@ -3,12 +3,11 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
+import { RoomConnection } from '../../../client/core/room/room-connection.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
-import { getLinks, requireSubtle } from '../../../client/core/internals.ts'
+import { getLinks } from '../../../client/core/internals.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
-import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
-import { roomPasswordTag } from '../../../protocol/core/room/key/crypto/password-proofs.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -51,17 +50,21 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 
 /** The part of the room's address that stands for the password. The edge sees it. */
 async function tagOf(room: string): Promise<string> {
-  const subtle = requireSubtle('room passwords')
-  return roomPasswordTag(await roomPasswordKey(subtle, password, 'default', room))
+  const setTag = vi.spyOn(RoomConnection.prototype, 'setPasswordTag')
+  await (await (await openClient(edge.url)).join(room, { password })).close()
+
+  const [tag] = setTag.mock.lastCall!
+  setTag.mockRestore()
+  return tag
 }
 
 /** Joins the protected room without its password, as a peer of the edge's operator could. */
-async function intrude(waypost: Waypost, name: string, credentials?: Uint8Array): Promise<Room> {
+async function intrude(waypost: Waypost, name: string): Promise<Room> {
   const tag = await tagOf(name)
   const client = getClient(waypost)
   const makeRoom = client.makeRoom.bind(client)
   client.makeRoom = (_, options) => {
-    const room = makeRoom(name, credentials ? { credentials } : options)
+    const room = makeRoom(name, options)
     room.connection.setPasswordTag(tag)
     return room
   }
@@ -71,7 +74,7 @@ async function intrude(waypost: Waypost, name: string, credentials?: Uint8Array)
 
 /** Joins the protected room as a member that claims to have the password. */
 async function attack(room: string, credentials: Uint8Array) {
-  const membership = { logId: 0, position: 0, term: 0, credentials }
+  const membership = { positionMs: 0, wantsReplay: true, mark: { number: 0, seenAtMs: 0 }, credentials }
   const address = `${room}?tag=${await tagOf(room)}`
   const member = await NodeMember.join(edge.url, address, { ...newJoin(), membership })
   attackers.push(member)
@@ -125,50 +128,20 @@ describe('room passwords', { timeout: 90_000 }, () => {
   it("deny a link to a peer that has copied a member's credentials", async () => {
     const name = newRoom()
     const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
-    const { credentials } = getClient(members[0]!.waypost).rooms.byName.get(name)!.membership
-    const eve = await attack(name, credentials)
+    await sees(members[0]!.room, ['Bob'])
+    const [bob] = getClient(members[0]!.waypost).rooms.byName.get(name)!.members
+    const eve = await attack(name, bob!.credentials)
 
     const cy = await enter(name, 'Cy')
     await sees(cy.room, ['Ada', 'Bob'])
 
     for (const { waypost } of [...members, cy]) {
-      await drops(waypost, 'mac').toBe(1)
+      await drops(waypost, 'not-a-member').toBe(1)
       await expect.poll(() => getClient(waypost).links.all.size).toBe(2)
     }
 
     expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
   })
-
-  it.each([false, true])(
-    "keep link traffic from a thief who replays a former member's credentials (linked through another room: %s)",
-    async (isLinked) => {
-      const name = newRoom()
-      const eve = await enter(name, 'Eve')
-      const { credentials } = getClient(eve.waypost).rooms.byName.get(name)!.membership
-      await eve.room.close()
-
-      const ada = await enter(name, 'Ada')
-      const adasInbox = inboxOf(ada.room)
-
-      if (isLinked) {
-        const lobby = newRoom()
-        const pings = inboxOf(await ada.waypost.join(lobby))
-        await (await eve.waypost.join(lobby)).channel('chat').send('ping')
-        await expect.poll(() => pings).toEqual(['ping'])
-      }
-
-      // The thief has Eve's identity and her old credentials, but not the password.
-      const thiefsRoom = await intrude(eve.waypost, name, credentials)
-      const thiefsInbox = inboxOf(thiefsRoom)
-      await expect.poll(() => ada.room.peers.map(({ id }) => id), SLOW).toEqual([eve.waypost.id])
-
-      const codes = await Promise.all([
-        codeOf(ada.room.channel('chat').send('secret', { to: eve.waypost.id, timeoutMs: 2_000 })),
-        codeOf(thiefsRoom.channel('chat').send('lie', { to: ada.waypost.id, timeoutMs: 2_000 })),
-      ])
-      expect([codes, thiefsInbox, adasInbox]).toEqual([['timeout', 'timeout'], [], []])
-    },
-  )
 
   it('work between members that already have a link through another room', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
@@ -212,25 +185,20 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await expect.poll(() => evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
   })
 
-  it('do not let a peer impersonate a member, even if the edge assigns it that member’s session', async () => {
+  it('still show a member whose session the edge has also assigned to another peer', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const ada = clients[0]!
     const name = newRoom()
     const bob = await enter(name, 'Bob')
+    const inbox = inboxOf(bob.room)
+
     const { session, connectionId } = getClient(bob.waypost).parts.identity
     const { connection, members } = getClient(ada).rooms.byName.get(lobby)!
     connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
-    expect((await ada.join(name, { password })).peers).toEqual([])
-    await drops(ada, 'wrong-peer').toBe(1)
-  })
 
-  it('are not needed to detect and hide a member whose session the edge has also assigned to another peer', async () => {
-    const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
-    const other = await openRoom(edge.url, [{}])
-    const { session, connectionId } = getClient(other.clients[0]!).parts.identity
-    const { connection, members } = getClient(clients[0]!).rooms.byName.get(lobby)!
-    connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
-    expect((await clients[0]!.join(other.name)).peers).toEqual([])
+    const room = await ada.join(name, { password })
+    await room.channel('chat').send('secret', { to: bob.waypost.id })
+    expect([room.peers.map(({ id }) => id), inbox]).toEqual([[bob.waypost.id], ['secret']])
   })
 
   it('work in a large room with presence and broadcasts', async () => {

@@ -1,13 +1,12 @@
-// Tests the handshake in a room's join, and that a room counts the failures of its cryptography.
+// Tests the card in a room's join, and that a room counts the failures of its cryptography.
 // The tests of the public API are in test/contract/rooms.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import type { Waypost } from '../../../client/index.ts'
-import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
-import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
+import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
+import { newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { NodeMember } from '../../support/node-member.ts'
 
@@ -18,57 +17,55 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-describe('joining a room', () => {
-  it('sends the first handshake message with the join, and repeats it if no member answers', async () => {
-    const name = newRoom()
-    const member = await NodeMember.join(edge.url, name)
-    await member.next('roster')
-    await (await openClient(edge.url)).join(name)
-    const { hello } = await member.next('joined')
-    expect(readHandshakeType(hello)).toBe('m1')
-    expect((await member.next('relay')).payload).toEqual(hello)
-  })
+it('sends its card with the join, and repeats it if no member answers', async () => {
+  const name = newRoom()
+  const member = await NodeMember.join(edge.url, name)
+  await member.next('roster')
+  await (await openClient(edge.url)).join(name)
+
+  const { hello } = await member.next('member')
+  expect(t.decode(LINK_FRAME, hello)).toMatchObject({ kind: 'card', wants: 'both' })
+  expect((await member.next('relay')).payload).toEqual(hello)
 })
 
-describe('a failure of cryptography is counted', () => {
+describe('a failure of cryptography', () => {
   const BROKEN = new Error('WebCrypto is broken')
   const COUNTED = { last: String(BROKEN) }
   const failuresOf = (waypost: Waypost) => getClient(waypost).parts.failures.counts ?? {}
 
   afterEach(() => vi.restoreAllMocks())
 
-  it('if it affects the handshake message in a join', async () => {
+  it('fails a join that cannot make its card, but not the next one', async () => {
     const ada = await openClient(edge.url)
     vi.spyOn(getClient(ada).parts.suite.kem, 'keyPair').mockRejectedValueOnce(BROKEN)
 
+    await expect(ada.join(newRoom())).rejects.toThrow(BROKEN)
     await ada.join(newRoom())
-
-    expect(failuresOf(ada)).toMatchObject({ 'starting a handshake': COUNTED })
   })
 
-  it('if it affects the announcement of a room key', async () => {
-    const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
-    vi.spyOn(FrameCipher.prototype, 'signRecord').mockRejectedValue(BROKEN)
+  it('is counted if it affects a pair key, which is then made again', async () => {
+    const name = newRoom()
+    const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
+    const room = await ada.join(name)
+    vi.spyOn(getClient(ada).parts.suite.kem, 'encapsulate').mockRejectedValueOnce(BROKEN)
 
-    await rooms[2]!.close()
+    await bob.join(name)
+    await room.channel('chat').send('Hello', { to: bob.id })
 
-    await expect
-      .poll(() => clients.map((waypost) => failuresOf(waypost)['announcing a room key']))
-      .toContainEqual(expect.objectContaining(COUNTED))
+    expect(failuresOf(ada)).toMatchObject({ encrypting: COUNTED })
   })
 
-  it('if it affects a message for the log', async () => {
-    const people = Array.from({ length: SMALL_ROOM_PEERS_MAX + 1 }, () => ({}))
-    const { clients, rooms, name } = await openRoom(edge.url, people)
-    const { keys } = getClient(clients[0]!).rooms.views.get(name)!
-    const seal = keys.seal.bind(keys)
-    vi.spyOn(keys, 'seal').mockImplementation((content, options) =>
-      content.kind === 'reliable' ? Promise.reject(BROKEN) : seal(content, options),
-    )
+  it('rejects the broadcast that it affects, and the next one still arrives', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+    const received: unknown[] = []
+    rooms[1]!.channel('chat').on('message', (text) => void received.push(text))
 
-    const sending = rooms[0]!.channel('chat').send('Hello', { timeoutMs: 100 })
+    const { connectionKey } = getClient(clients[0]!).parts.identity
+    await rooms[0]!.channel('chat').send('first')
+    vi.spyOn(connectionKey, 'sign').mockRejectedValueOnce(BROKEN)
 
-    expect(await codeOf(sending)).toBe('timeout')
-    expect(failuresOf(clients[0]!)).toMatchObject({ 'encrypting a message': COUNTED })
+    await expect(rooms[0]!.channel('chat').send('second')).rejects.toThrow(BROKEN)
+    await rooms[0]!.channel('chat').send('third')
+    await expect.poll(() => received, { timeout: 10_000 }).toEqual(['first', 'third'])
   })
 })

@@ -1,5 +1,5 @@
 // Compares all cryptography implementations in real Chromium. Covers each primitive, as well as two
-// peers that connect and reconnect while one uses WebCrypto and the other pure JavaScript.
+// peers that connect while one uses WebCrypto and the other pure JavaScript.
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -87,7 +87,7 @@ describe('cryptography in Chromium', () => {
       )
 
       // A comparison stops early when it fails, so the count confirms that all checks ran.
-      expect(found).toEqual({ wrong: [], checks: 14 })
+      expect(found).toEqual({ wrong: [], checks: 5 })
     },
   )
 
@@ -95,11 +95,12 @@ describe('cryptography in Chromium', () => {
     const wrong = await page.evaluate(async () => {
       const { native } = await cryptography.everySuite()
       const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }
-      return (await cryptography.differential({ right: native, wrong: { ...native, aead } })).wrong
+      const gcm = { key: (bytes: Uint8Array) => native.gcm.key(bytes.toReversed()) }
+      return (await cryptography.differential({ right: native, wrong: { ...native, aead, gcm } })).wrong
     })
 
     expect(wrong.filter((what) => what.startsWith('aead, right with wrong'))).not.toEqual([])
-    expect(wrong.filter((what) => what.startsWith('handshake, wrong with right'))).not.toEqual([])
+    expect(wrong.filter((what) => what.startsWith('link, wrong with right'))).not.toEqual([])
     expect(wrong.filter((what) => what.includes('wrong with wrong'))).toEqual([])
   })
 })

@@ -171,7 +171,7 @@ export const COMPARISONS = {
   aead: compareAead,
   kem: compareKem,
   signature: compareSignatures,
-  handshake: compareMeetings,
+  link: compareMeetings,
 } as const satisfies Readonly<Record<Algorithm, Comparison>> & Readonly<Record<string, Comparison>>
 
 export type Suites = Readonly<Record<string, Suite>>

@@ -1,315 +1,195 @@
-// Simulates two links whose paths can lose, duplicate and reorder frames, and can close and reopen.
-// Every effect is checked. Virtual time jumps from one event to the next.
+// Two link machines, with carriers that can lose, repeat and reorder packets, and can close and
+// reopen. Nothing is sealed. Virtual time jumps from one event to the next.
 
-import { concat } from '../../../protocol/core/base/bytes.ts'
+import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
-import type { Repeater } from '../../../protocol/core/link/datagrams.ts'
-import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
+import { NEVER } from '../../../protocol/core/base/units.ts'
+import { PACKET, type Part } from '../../../protocol/core/link/frames.ts'
+import {
+  LINK_QUEUE_MESSAGES_MAX,
+  LINK_TTL_MS,
+  PACKET_BYTES_MAX,
+} from '../../../protocol/core/link/limits.ts'
 import {
   type LinkEffect,
   type LinkInput,
   LinkMachine,
+  Received,
 } from '../../../protocol/core/link/machine.ts'
-import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
-import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
 import { World as Clock } from '../../sim/simulator.ts'
 
-/** Maximum number of wake-ups at the same instant. Exceeding it is treated as an endless loop. */
-const WAKES_AT_ONCE_MAX = 4
+export { seeded } from '../../support/seeded-random.ts'
+
+export const PATHS = ['relay', 'direct'] as const
+const SETTINGS = { queueMessagesMax: LINK_QUEUE_MESSAGES_MAX, messageTtlMs: LINK_TTL_MS }
 
 export interface PathConditions {
   readonly delayMs: number
   readonly jitterMs: number
-  /** The probability that a frame is lost. */
+  /** The probabilities that a packet is lost, and that it is duplicated. */
   readonly loss: number
-  /** The probability that a frame is duplicated. */
   readonly repeat: number
-  /** Each side's uplink. It drops a frame that would wait longer than `queueMs`. */
+  /** Each side's uplink. It drops a packet that would wait longer than `queueMs`. */
   readonly uplink?: { readonly bytesPerMs: number; readonly queueMs: number }
 }
 
 export const GOOD_PATH: PathConditions = { delayMs: 20, jitterMs: 0, loss: 0, repeat: 0 }
 
-export interface Delivered {
-  readonly lane: Lane
-  readonly text: string
-  readonly via: PathName
-}
+export type Delivery = Extract<LinkEffect, { kind: 'deliver' }>
 
-export interface UpperProtocol {
-  readonly lane: Lane
-  deliver(data: Uint8Array): void
-  settled(effect: Extract<LinkEffect, { readonly kind: 'settled' }>): void
-}
-
-/** One end of the link: its machine, and a record of everything that the machine has done. */
+/** One end of the link: its machine, and a record of what the machine has done. */
 export class Side {
-  machine: LinkMachine
-  monitor: PathMonitor | undefined
-  readonly delivered: Delivered[] = []
-  readonly datagrams: string[] = []
-  readonly outcomes = new Map<number, string>()
-  readonly pathsTaken: (PathName | undefined)[] = []
-  readonly sent: LinkFrame[] = []
+  received = new Received()
+  machine = this.createMachine()
   readonly inputs: LinkInput[] = []
+  readonly datagrams: Uint8Array[] = []
   readonly drops: DropReason[] = []
-  readonly direct: string[] = []
-  /** How often the link has reported that the peer does not answer. */
-  unanswered = 0
-  /**
-   * The messages that the application has not consumed yet. It is undefined if the application
-   * consumes each one immediately.
-   */
-  holding: { lane: Lane; bytes: number }[] | undefined
-  /** An optional protocol that runs on top of this link and receives all messages on one lane. */
-  upper: UpperProtocol | undefined
+  /** Called for each part that this side transmits. */
+  onPart: ((part: Part, via: PathName) => void) | undefined
+  /** The receiving application. It must pass each message to `World.accepts`, or to its inputs. */
+  onDelivery: (delivery: Delivery) => void = () => {}
   /** When the uplink will have sent everything in its queue. */
   uplinkFreeAtMs = 0
-  #wakes = 0
-  #wokenAtMs = 0
 
-  constructor(epoch: number) {
-    this.machine = new LinkMachine(epoch)
-  }
-
-  /** Simulates a page reload, which replaces the machine but keeps the recorded messages. */
-  restarts(epoch: number): void {
-    this.machine = new LinkMachine(epoch)
-  }
-
-  texts(lane: Lane): string[] {
-    return this.delivered.filter((message) => message.lane === lane).map(({ text }) => text)
-  }
-
-  countWake(nowMs: number): void {
-    this.#wakes = nowMs === this.#wokenAtMs ? this.#wakes + 1 : 1
-    this.#wokenAtMs = nowMs
-
-    if (this.#wakes > WAKES_AT_ONCE_MAX) {
-      throw new Error(`the link was woken ${this.#wakes} times at ${nowMs}`)
-    }
+  createMachine(): LinkMachine {
+    return new LinkMachine({ settings: SETTINGS, received: this.received, isHeld: () => false })
   }
 }
 
 export class World {
-  readonly a = new Side(100)
-  readonly b = new Side(200)
+  readonly a = new Side()
+  readonly b = new Side()
   readonly up: Record<PathName, boolean> = { relay: false, direct: false }
   conditions: Record<PathName, PathConditions> = { relay: GOOD_PATH, direct: GOOD_PATH }
-  cents: Record<PathName, number> = { direct: 0, relay: RELAY_CENTS }
-  readonly settings: { redundancy?: 'auto' | 'off'; repeater?: () => Repeater } = {}
-  /** Called for each frame before it is sent. Return false to drop the frame. */
-  passes: (from: Side, frame: LinkFrame, path: PathName) => boolean = () => true
   readonly #random: () => number
   readonly #clock = new Clock(0)
-  /** How often each path has broken. A frame that was sent before a break is lost. */
+  /** How often each carrier has broken. A packet that was sent before a break is lost. */
   readonly #breaks: Record<PathName, number> = { relay: 0, direct: 0 }
-  #sendIds = 0
 
   constructor(random: () => number = () => 0.5) {
     this.#random = random
+    this.#start(this.a)
+    this.#start(this.b)
   }
 
   get nowMs(): number {
     return this.#clock.nowMs
   }
 
-  other(side: Side): Side {
-    return side === this.a ? this.b : this.a
-  }
-
   opens(path: PathName): void {
-    if (this.up[path]) {
-      return
-    }
-
-    this.up[path] = true
-
-    for (const side of [this.a, this.b]) {
-      if (path === 'relay') {
-        this.dispatch(side, { kind: 'pathUp', path })
-      } else {
-        side.monitor = new PathMonitor(() => this.cents, this.settings)
-        this.dispatch(side, { kind: 'pathUp', path, monitor: side.monitor })
-      }
-    }
+    this.#setCarrier(path, true)
   }
 
-  /** Closes the path and discards the frames that are in flight on it. */
+  /** Closes the carrier, and discards the packets that are in flight on it. */
   breaks(path: PathName): void {
-    if (!this.up[path]) {
-      return
-    }
-
-    this.up[path] = false
     this.#breaks[path]++
-
-    for (const side of [this.a, this.b]) {
-      this.dispatch(side, { kind: 'pathDown', path })
-    }
+    this.#setCarrier(path, false)
   }
 
-  sends(
-    from: Side,
-    text: string,
-    options: { lane?: Lane; ttlMs?: number; bytes?: number; priority?: Priority } = {},
-  ): number {
-    const sendId = ++this.#sendIds
-    const { lane = 'messages', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
-    const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
-    this.dispatch(from, {
-      kind: 'send',
-      sendId,
-      lane,
-      data,
-      priority,
-      deadlineMs: this.nowMs + ttlMs,
-    })
+  /** Ends one side's link and starts another. After a reload, that one remembers nothing. */
+  replacesLink(side: Side, { isReload = false } = {}): void {
+    this.dispatch(side, { kind: 'close' })
+    this.after(1) // A link numbers its fragments from the time.
 
-    return sendId
+    side.received = isReload ? new Received() : side.received
+    side.machine = side.createMachine()
+    this.#start(side)
   }
 
-  /**
-   * Processes an input as a host would, queueing any inputs that its effects cause until all those
-   * effects are done.
-   */
+  accepts(side: Side, { lane, number, data }: Delivery): void {
+    this.dispatch(side, { kind: 'verdict', lane, number, rejection: undefined })
+    this.dispatch(side, { kind: 'read', lane, bytes: data.length })
+  }
+
+  /** Handles an input as the host does: then those that its effects cause, and then a flush. */
   dispatch(side: Side, input: LinkInput): void {
-    side.inputs.push(input)
-
-    if (side.inputs.length > 1) {
+    const { inputs } = side
+    if (inputs.push(input) > 1) {
       return
     }
 
-    for (let next = side.inputs[0]; next !== undefined; next = side.inputs[0]) {
+    for (let next = inputs[0]; next !== undefined; next = inputs[0]) {
       for (const effect of side.machine.receive(next, this.nowMs)) {
         this.#perform(side, effect)
       }
 
-      side.inputs.shift()
+      inputs.shift()
+      if (inputs.length === 0 && next.kind !== 'flush') {
+        inputs.push({ kind: 'flush' })
+      }
     }
   }
 
-  /** Advances the time, delivering frames and waking the machines as they become due. */
+  /** Advances the time, delivering packets and waking the machines as they become due. */
   after(ms: number): void {
     const untilMs = this.nowMs + ms
+    const wakeAtMs = ({ machine }: Side) => machine.wakeAtMs ?? NEVER
 
     while (true) {
-      const wakeAtMs = Math.min(
-        this.a.machine.wakeAtMs ?? Number.POSITIVE_INFINITY,
-        this.b.machine.wakeAtMs ?? Number.POSITIVE_INFINITY,
-      )
-      if (Number.isNaN(wakeAtMs)) {
-        throw new Error('wakeAtMs is NaN')
-      }
+      const side = wakeAtMs(this.a) <= wakeAtMs(this.b) ? this.a : this.b
 
-      // Frames that arrive before the next wake-up are delivered first.
-      const stepUntilMs = Math.min(untilMs, Math.max(this.nowMs, wakeAtMs))
-      if (this.#clock.step(stepUntilMs)) {
+      // Packets that arrive before the next wake-up are delivered first.
+      if (this.#clock.step(Math.min(untilMs, Math.max(this.nowMs, wakeAtMs(side))))) {
         continue
       }
 
-      if (wakeAtMs > untilMs) {
+      if (wakeAtMs(side) > untilMs) {
         return
       }
 
-      this.#wake()
-    }
-  }
-
-  consumesAll(side: Side): void {
-    const held = side.holding?.splice(0) ?? []
-    for (const { lane, bytes } of held) {
-      this.dispatch(side, { kind: 'consumed', lane, bytes })
-    }
-  }
-
-  #wake(): void {
-    for (const side of [this.a, this.b]) {
-      const { wakeAtMs } = side.machine
-      if (wakeAtMs === undefined || wakeAtMs > this.nowMs) {
-        continue
-      }
-
-      side.countWake(this.nowMs)
       this.dispatch(side, { kind: 'wake' })
+      if (!(wakeAtMs(side) > this.nowMs)) {
+        throw new Error(`the link wants to be woken again at ${wakeAtMs(side)}`)
+      }
     }
+  }
+
+  #start(side: Side): void {
+    this.dispatch(side, { kind: 'keys', canSeal: true, canOpen: true, wasLacking: false })
+
+    for (const path of PATHS) {
+      this.#reportCarrier(side, path)
+    }
+  }
+
+  #setCarrier(path: PathName, isUp: boolean): void {
+    if (this.up[path] !== isUp) {
+      this.up[path] = isUp
+      this.#reportCarrier(this.a, path)
+      this.#reportCarrier(this.b, path)
+    }
+  }
+
+  #reportCarrier(side: Side, path: PathName): void {
+    const isOpen = this.up[path]
+    const relay = { windowBytes: isOpen ? NEVER : undefined, mayHaveLost: true }
+
+    this.dispatch(side, path === 'relay' ? { kind: path, ...relay } : { kind: path, isOpen })
   }
 
   #perform(side: Side, effect: LinkEffect): void {
-    switch (effect.kind) {
-      case 'transmit':
-        return this.#transmit(side, effect.path, concat(effect.frame))
-
-      case 'deliver': {
-        const { lane, data, via } = effect
-        if (side.upper?.lane === lane) {
-          side.upper.deliver(data)
-          return this.dispatch(side, { kind: 'consumed', lane, bytes: data.length })
-        }
-
-        const text = new TextDecoder().decode(data).replace(/\.+$/, '')
-        side.delivered.push({ lane, text, via })
-
-        if (side.holding !== undefined) {
-          side.holding.push({ lane, bytes: data.length })
-        } else {
-          this.dispatch(side, { kind: 'consumed', lane, bytes: data.length })
-        }
-
-        return
-      }
-
-      case 'deliverDatagram':
-        side.datagrams.push(new TextDecoder().decode(effect.data))
-        return
-
-      case 'settled':
-        if (effect.sendId < 0) {
-          return side.upper?.settled(effect)
-        }
-
-        if (side.outcomes.has(effect.sendId)) {
-          throw new Error(`${effect.sendId} was settled twice`)
-        }
-
-        side.outcomes.set(effect.sendId, effect.outcome)
-        return
-
-      case 'pathChanged':
-        side.pathsTaken.push(effect.path)
-        return
-
-      case 'directSilent':
-      case 'directResponsive':
-        side.direct.push(effect.kind)
-        return
-
-      case 'unanswered':
-        side.unanswered++
-        return
-
-      case 'drop':
-        side.drops.push(effect.reason)
-        return
+    if (effect.kind === 'transmit') {
+      this.#transmit(side, effect.via, effect.packet)
+    } else if (effect.kind === 'deliver') {
+      side.onDelivery(effect)
+    } else if (effect.kind === 'deliverDatagram') {
+      side.datagrams.push(effect.data)
+    } else if (effect.kind === 'drop') {
+      side.drops.push(effect.reason)
     }
   }
 
-  #transmit(from: Side, path: PathName, bytes: Uint8Array): void {
-    const frame = decode(bytes) as LinkFrame
-    from.sent.push(frame)
-
-    if (from.machine.bytesInFlight > 4 * LINK_WINDOW_BYTES) {
-      throw new Error('more bytes are in flight than the windows of four lanes allow')
+  #transmit(from: Side, via: PathName, bytes: Uint8Array): void {
+    if (bytes.length > PACKET_BYTES_MAX || !this.up[via]) {
+      throw new Error(`the ${via} carrier cannot take a packet of ${bytes.length} bytes now`)
     }
 
-    if (!this.up[path] || !this.passes(from, frame, path)) {
-      return
+    for (const part of from.onPart ? t.decode(PACKET, bytes) : []) {
+      from.onPart?.(part, via)
     }
 
-    const { delayMs, jitterMs, loss, repeat, uplink } = this.conditions[path]
+    const { delayMs, jitterMs, loss, repeat, uplink } = this.conditions[via]
 
     let uplinkMs = 0
     if (uplink !== undefined) {
@@ -322,31 +202,18 @@ export class World {
       from.uplinkFreeAtMs = this.nowMs + uplinkMs
     }
 
-    // The frame is always sent once, and sometimes a second time.
+    // The packet is always sent once, and sometimes a second time.
     for (const chance of [1, repeat]) {
       if (this.#random() >= chance || this.#random() < loss) {
         continue
       }
 
-      const breaks = this.#breaks[path]
-      const copy = encode(frame)
+      const breaks = this.#breaks[via]
       this.#clock.after(uplinkMs + delayMs + this.#random() * jitterMs, () => {
-        if (breaks === this.#breaks[path]) {
-          this.dispatch(this.other(from), { kind: 'frame', path, bytes: copy })
+        if (breaks === this.#breaks[via]) {
+          this.dispatch(from === this.a ? this.b : this.a, { kind: 'packet', via, bytes })
         }
       })
     }
-  }
-}
-
-/** A small seeded random number generator, so that a failed run can be repeated. */
-export function seeded(seed: number): () => number {
-  let state = seed >>> 0
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1)
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61)
-
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32
   }
 }

@@ -4,7 +4,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Room, Waypost } from '../../../client/index.ts'
-import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
+import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { connect } from '../../support/connect.ts'
@@ -24,7 +25,7 @@ const WAIT_MS_MAX = 60_000
 /** Counts the traffic of all WebSockets that the process opens until `stop` is called. */
 function meterSockets() {
   const Original = WebSocket
-  const total = { handshakes: 0, messages: 0, bytes: 0 }
+  const total = { pairKeys: 0, messages: 0, bytes: 0 }
   const sockets: { bytes: number }[] = []
 
   globalThis.WebSocket = class extends Original {
@@ -41,7 +42,7 @@ function meterSockets() {
     override send(data: Parameters<WebSocket['send']>[0]): void {
       if (data instanceof Uint8Array) {
         total.messages++
-        total.handshakes += [...splitFrames(data)].filter(isHandshakeAnswer).length
+        total.pairKeys += [...splitFrames(data)].filter(isPairKey).length
         this.#count(data.length)
       }
 
@@ -60,8 +61,8 @@ function meterSockets() {
   return { total, sockets, stop }
 }
 
-function isHandshakeAnswer(frame: Uint8Array): boolean {
-  return frame[0] === FRAME.relay && readHandshakeType(frame.subarray(PAYLOAD_AT)) === 'm2'
+function isPairKey(frame: Uint8Array): boolean {
+  return frame[0] === FRAME.relay && t.tryDecode(LINK_FRAME, frame.subarray(PAYLOAD_AT))?.kind === 'key'
 }
 
 async function waitUntil(what: string, isDone: () => boolean): Promise<void> {
@@ -142,9 +143,9 @@ export async function measureRealRoom(
     await room.join(edge.url)
     await sleep(3_000)
 
-    const handshakes = meter.total.handshakes - filled.handshakes
+    const pairKeys = meter.total.pairKeys - filled.pairKeys
     const bytes = meter.sockets.slice(earlierSockets).reduce((sum, socket) => sum + socket.bytes, 0)
-    check('a newcomer', { handshakes, bytes }, GOALS.newcomer(size))
+    check('a newcomer', { pairKeys, bytes }, GOALS.newcomer(size))
 
     const beforeLeave = { ...meter.total }
     const [leaver] = room.members.splice(3, 1)
@@ -152,15 +153,19 @@ export async function measureRealRoom(
     await sleep(LEAVE_MS)
     check('a leave, per member', perMemberSince(beforeLeave), GOALS.leave)
     await room.talk()
-    check('before the restart', { missed: room.missedEvents }, { missed: 0 })
 
     const beforeRestart = { ...meter.total }
+    const socketsBeforeRestart = meter.sockets.length
     await edge.restart({})
-    await waitUntil('everyone has noticed', () => room.missedEvents >= room.members.length)
+    await waitUntil(
+      'everyone has noticed',
+      () => meter.sockets.length >= socketsBeforeRestart + room.members.length,
+    )
     await room.converge()
     await sleep(5_000)
     check('an edge restart, per member', perMemberSince(beforeRestart), GOALS.restart)
     await room.talk()
+    check('in the end', { missed: room.missedEvents }, { missed: 0 })
   } finally {
     await Promise.all(room.members.map(({ waypost }) => waypost.close()))
     meter.stop()

@@ -6,7 +6,7 @@ import {
   STREAM_WINDOW_BYTES_MAX,
   STREAM_WINDOW_BYTES_MIN,
 } from '../../../protocol/core/streams/stream.ts'
-import { seeded } from '../link/simulation.ts'
+import { seeded } from '../../support/seeded-random.ts'
 import { type StreamsPeer, StreamsWorld, type TrackedStream } from './simulation.ts'
 
 let streams: StreamsWorld

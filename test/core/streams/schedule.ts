@@ -3,8 +3,9 @@
 // simulation throws if a byte is lost, repeated or out of order. In the end, each stream must be
 // complete at both sides, or have ended at both.
 
+import type { LongRunResult } from '../../support/long-run.ts'
 import { expectReleased } from '../../support/released.ts'
-import { seeded } from '../link/simulation.ts'
+import { seeded } from '../../support/seeded-random.ts'
 import { STREAMS } from '../resources.ts'
 import { type Half, type StreamsPeer, StreamsWorld } from './simulation.ts'
 
@@ -15,6 +16,21 @@ const STREAMS_AT_ONCE = 12
  * 8 s.
  */
 const SETTLING_MS = 600_000
+
+/** Add a seed that fails to those of schedules.test.ts, together with the fix. */
+export function playStreamSchedules(count: number, firstSeed: number): LongRunResult {
+  const faults: string[] = []
+
+  for (let seed = firstSeed; seed < firstSeed + count; seed++) {
+    try {
+      runSchedule(seed)
+    } catch (error) {
+      faults.push(`seed ${seed}: ${error}`)
+    }
+  }
+
+  return { faults, counts: { schedules: count } }
+}
 
 export function runSchedule(seed: number): void {
   const random = seeded(seed)

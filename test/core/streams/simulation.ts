@@ -3,6 +3,7 @@
 // buffers more than one window.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { Outcome } from '../../../protocol/core/link/outgoing-lane.ts'
 import {
   LANE_UNACKNOWLEDGED_BYTES_MAX,
   STREAMS_MESSAGE_BYTES_MAX,
@@ -14,7 +15,7 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { STREAM_WINDOW_BYTES_MAX } from '../../../protocol/core/streams/stream.ts'
-import { type Side, World } from '../link/simulation.ts'
+import { PATHS, type Side, World } from '../link/simulation.ts'
 
 /**
  * Returns the byte at this position of a stream. A shift, a gap or a repetition shows up as a wrong
@@ -75,17 +76,9 @@ export class StreamsPeer {
     this.#even = even
     this.machine = this.#createMachine()
 
-    // Negative send ids tell the link simulation that a message belongs to the streams.
-    side.upper = {
-      lane: 'streams',
-      deliver: (message) => this.dispatch({ kind: 'message', message: message.slice() }),
-      settled: (effect) => {
-        const sendId = -effect.sendId
-        this.#unsettled.delete(sendId)
-        if (effect.outcome === 'acknowledged') {
-          this.dispatch({ kind: 'settled', sendId, via: effect.via })
-        }
-      },
+    side.onDelivery = (delivery) => {
+      this.dispatch({ kind: 'message', message: delivery.data })
+      world.world.accepts(side, delivery)
     }
   }
 
@@ -210,14 +203,15 @@ export class StreamsPeer {
           throw new Error(`${unsettled} bytes unsettled`)
         }
 
-        const deadlineMs = Number.POSITIVE_INFINITY
-        return this.#world.world.dispatch(this.side, {
-          kind: 'send',
-          sendId: -sendId,
-          lane: 'streams',
-          data,
-          deadlineMs,
-        })
+        const settle = (outcome: Outcome) => {
+          this.#unsettled.delete(sendId)
+          if (outcome === 'direct' || outcome === 'relay') {
+            this.dispatch({ kind: 'settled', sendId, via: outcome })
+          }
+        }
+
+        const message = { lane: 'streams', data, priority: 'normal', settle } as const
+        return this.#world.world.dispatch(this.side, { kind: 'send', message })
       }
 
       case 'opened':
@@ -347,7 +341,6 @@ export class StreamsWorld {
    * comes first.
    */
   readonly ledger = new Map<string, { label: string; halves: [Half, Half] }>()
-  #epochs = 1_000
   #opened = 0
 
   constructor(random?: () => number) {
@@ -362,13 +355,13 @@ export class StreamsWorld {
 
   /** Reloads one page, so both sides get a new link. */
   reloads(): void {
-    const up = (['relay', 'direct'] as const).filter((path) => this.world.up[path])
+    const up = PATHS.filter((path) => this.world.up[path])
     for (const path of up) {
       this.world.breaks(path)
     }
 
     for (const peer of [this.a, this.b]) {
-      peer.side.restarts(++this.#epochs)
+      this.world.replacesLink(peer.side, { isReload: true })
       peer.restarts()
     }
 
@@ -385,12 +378,12 @@ export class StreamsWorld {
     this.abandons(peer)
     this.abandons(this.other(peer))
 
-    const up = (['relay', 'direct'] as const).filter((path) => this.world.up[path])
+    const up = PATHS.filter((path) => this.world.up[path])
     for (const path of up) {
       this.world.breaks(path)
     }
 
-    peer.side.restarts(++this.#epochs)
+    this.world.replacesLink(peer.side, { isReload: true })
     peer.restarts()
 
     for (const path of up) {
@@ -399,7 +392,7 @@ export class StreamsWorld {
   }
 
   abandons(peer: StreamsPeer): void {
-    this.world.dispatch(peer.side, { kind: 'abandon' })
+    this.world.replacesLink(peer.side)
     peer.dispatch({ kind: 'abandoned' })
   }
 

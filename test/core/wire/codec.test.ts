@@ -3,13 +3,11 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
-import { encodeInPieces, relayInPlace } from '../../../protocol/core/wire/client-frames.ts'
-import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { FRAME, type FrameKind } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, tryDecode } from '../../../protocol/core/wire/frames.ts'
-import { SIGNAL_LAYOUTS, type SignalFrame } from '../../../protocol/core/wire/signal-frames.ts'
 import { cases } from '../../support/cases.ts'
-import { anyFrame, bytes, FRAMES, frameLike, KINDS, u32 } from './arbitrary.ts'
+import { anyFrame, FRAMES, frameLike, KINDS } from './arbitrary.ts'
 import { toHex } from './notation.ts'
 
 /**
@@ -43,44 +41,29 @@ function expectRefusedOrCanonical(bytes: Uint8Array): void {
 /** Sizes of the fixed-length frames. Such a frame is refused if it has any other length. */
 const SIZES: Partial<Record<FrameKind, number>> = {
   refusal: 7,
-  left: 10,
-  reconnecting: 9,
   swept: 7,
-  revoked: 53,
   sweep: 1,
   probe: 5,
   pingWanted: 5,
   drained: 5,
   passWanted: 1,
-  undeliverable: 6,
-  appended: 9,
-  linkPing: 5,
-  linkPong: 5,
-  decline: 6,
+  appended: 5,
 }
 /** Minimum sizes of the variable-length frames. */
 const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
   batch: 1,
   awaiting: 1,
   join: 53,
-  welcome: 62,
+  welcome: 55,
   roster: 2,
-  linkAck: 14,
-  joined: 66,
-  returned: 66,
-  append: 5,
-  logged: 9,
+  member: 79,
+  append: 11,
+  logged: 11,
   metadata: 5,
   pass: 1,
   access: 18,
   relay: 5,
   broadcast: 5,
-  signal: 5,
-  linkData: 14,
-  linkDatagram: 1,
-  offer: 9,
-  answer: 9,
-  candidates: 5,
 }
 
 describe.each(KINDS)('%s', (kind) => {
@@ -150,11 +133,13 @@ describe('length fields', () => {
     address: 1,
     peer,
     session,
-    joinPosition: 1,
-    connectedAtMs: 1,
+    state: 'connected',
+    sinceMs: 1,
+    changedAtMs: 1,
+    mark: { number: 0, seenAtMs: 0 },
     credentials: new Uint8Array(),
     metadata: new Uint8Array([1, 2, 3]),
-  }
+  } as const
 
   it.each([
     ['a frame in a batch', { kind: 'batch', frames: [new Uint8Array([FRAME.sweep, 0, 0])] }, 1],
@@ -170,8 +155,7 @@ describe('length fields', () => {
       },
       50,
     ],
-    ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 65],
-    ['a candidate', { kind: 'candidates', connection: 1, candidates: ['abc'] }, 5],
+    ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 78],
   ] as const)(
     '%s is refused if its declared length is too long, and never decodes to the same frame if it is too short',
     (_, frame: Frame, at) => {
@@ -218,39 +202,6 @@ describe('decode', () => {
       fc.property(fc.oneof(frameLike, anyFrame.map(encode)), (bytes) => {
         const frame = read(bytes)
         expect(tryDecode(bytes)).toEqual(typeof frame === 'string' ? undefined : frame)
-      }),
-    )
-  })
-})
-
-describe('zero-copy encoding', () => {
-  const isSignal = (frame: Frame): frame is SignalFrame => frame.kind in SIGNAL_LAYOUTS
-
-  it('encodeInPieces produces the same bytes as encode, without copying the fragment of a linkData frame', () => {
-    fc.assert(
-      fc.property(anyFrame, (frame) => {
-        if (frame.kind === 'join' || isSignal(frame)) {
-          return // Only a link sends frames in pieces.
-        }
-
-        const pieces = encodeInPieces(frame)
-        expect(toHex(concat(pieces))).toBe(toHex(encode(frame)))
-
-        if (frame.kind === 'linkData') {
-          expect(pieces[1]).toBe(frame.fragment)
-        }
-      }),
-    )
-  })
-
-  it('relayInPlace writes a relay frame around its payload', () => {
-    fc.assert(
-      fc.property(u32, bytes, bytes, (address, before, payload) => {
-        const spare = new Uint8Array(PAYLOAD_AT).fill(0xee)
-        const all = concat([before, spare, payload])
-        const frame = relayInPlace(address, all.subarray(before.length + PAYLOAD_AT))
-        expect(toHex(frame)).toBe(toHex(encode({ kind: 'relay', address, payload })))
-        expect(toHex(all)).toBe(toHex(concat([before, frame])))
       }),
     )
   })

@@ -7,11 +7,10 @@ import {
   ADDRESS_AT,
   DECLINE,
   FRAME,
-  LEFT,
+  MEMBER_STATE,
   PAYLOAD_AT,
   REFUSAL,
   REJECTION,
-  UNDELIVERABLE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { describeNumbers } from './number-tables.ts'
 
@@ -22,38 +21,22 @@ const FRAMES_EVER = {
   16: 'join',
   17: 'welcome',
   18: 'roster',
-  19: 'joined',
-  20: 'left',
+  19: 'member',
   21: 'metadata',
   22: 'sweep',
   23: 'drained',
   24: 'passWanted',
   25: 'pass',
   26: 'access',
-  27: 'reconnecting',
-  28: 'returned',
   29: 'swept',
   30: 'awaiting',
-  31: 'revoked',
   32: 'relay',
   33: 'broadcast',
-  34: 'undeliverable',
-  35: 'signal',
-  36: 'accepted',
   37: 'append',
   38: 'appended',
   39: 'logged',
   40: 'probe',
   41: 'pingWanted',
-  48: 'linkData',
-  49: 'linkAck',
-  50: 'linkDatagram',
-  51: 'linkPing',
-  52: 'linkPong',
-  64: 'offer',
-  65: 'answer',
-  66: 'candidates',
-  67: 'decline',
 } as const
 
 const CODES_EVER = {
@@ -87,24 +70,22 @@ const CODES_EVER = {
     27: 'identity-foreign',
     30: 'quota',
   },
-  left: { 1: 'closed', 2: 'lost', 3: 'vanished', 4: 'expelled', 5: 'revoked', 6: 'timeout' },
+  state: { 1: 'connected', 2: 'reconnecting', 3: 'closed', 4: 'timeout', 5: 'revoked' },
   rejection: { 1: 'not-in-room', 2: 'not-allowed', 3: 'invalid', 4: 'overloaded', 5: 'unwanted' },
-  undeliverable: { 1: 'gone', 2: 'slow' },
   decline: { 1: 'relay-only', 2: 'no-webrtc', 3: 'too-many' },
 } as const
 
 const TABLES = [
   ['frames', FRAME, FRAMES_EVER],
   ['refusals', REFUSAL, CODES_EVER.refusal],
-  ['reasons for leaving', LEFT, CODES_EVER.left],
-  ['reasons for not delivering', UNDELIVERABLE, CODES_EVER.undeliverable],
+  ['states of a member', MEMBER_STATE, CODES_EVER.state],
   ['reasons to reject a message', REJECTION, CODES_EVER.rejection],
   ['reasons to decline', DECLINE, CODES_EVER.decline],
 ] as const
 
 describeNumbers(TABLES)
 
-it('relay, signal and broadcast frames have their address and payload where the room expects them', () => {
+it('relay and broadcast frames have their address and payload where the room expects them', () => {
   expect([ADDRESS_AT, PAYLOAD_AT]).toEqual([1, 5])
 })
 

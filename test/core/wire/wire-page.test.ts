@@ -3,8 +3,11 @@
 
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
+import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { CARD, LINK_FRAME, PART } from '../../../protocol/core/link/frames.ts'
+import { ROOM_MESSAGE, readFrame } from '../../../protocol/core/room/delivery/frames.ts'
 import {
   joinSubprotocols,
   offeredJoin,
@@ -16,8 +19,10 @@ import {
   FRAME,
   MEMBER_STATE,
   REFUSAL,
+  REJECTION,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
+import { encodeSignal, type SignalFrame, tryDecodeSignal } from '../../../protocol/core/wire/signal-frames.ts'
 import { readPass } from '../../support/passes.ts'
 import {
   annotated,
@@ -37,6 +42,17 @@ const rows = (language: string) =>
   of(language).flatMap((block) =>
     block.lines.map((line) => ({ ...columns(line), where: `${at(block)}: ${line}` })),
   )
+
+/** The word after a block's language is the `kind` of its value, if that has one. */
+function examplesOf(language: string) {
+  expect(of(language)).not.toEqual([])
+
+  return of(language).map((block) => {
+    const { bytes, value } = annotated(block)
+    const [, kind] = block.words
+    return { bytes, value: kind ? { kind, ...value } : value, where: at(block) }
+  })
+}
 
 function problemOf(read: () => unknown): string {
   try {
@@ -69,6 +85,34 @@ describe('WIRE.md', () => {
     },
   )
 
+  it.each<[string, t.Codec<unknown>]>([
+    ['link', LINK_FRAME],
+    ['card', CARD],
+    ['part', PART],
+    ['room-message', ROOM_MESSAGE],
+  ])('has %s examples whose bytes match the codec', (language, codec) => {
+    for (const { bytes, value, where } of examplesOf(language)) {
+      expect(t.decode(codec, bytes), where).toEqual(value)
+      expect(toHex(t.encode(codec, value)), where).toBe(toHex(bytes))
+    }
+  })
+
+  it('has signals whose bytes match the codec', () => {
+    for (const { bytes, value, where } of examplesOf('signal')) {
+      expect(tryDecodeSignal(bytes), where).toEqual(value)
+      expect(toHex(encodeSignal(value as SignalFrame)), where).toBe(toHex(bytes))
+    }
+  })
+
+  it("has the header of a room's frame", () => {
+    const origin = { room: 'lobby', session: new Uint8Array(16), stay: 1 }
+    const signature = new Uint8Array(64)
+
+    for (const { bytes, value } of examplesOf('header')) {
+      expect(readFrame(origin, concat([bytes, signature]))?.header).toEqual(value)
+    }
+  })
+
   it('has a block for each frame in the registry, under the heading of the frame', () => {
     expect(new Set(of('wire').map(({ words }) => words[1]))).toEqual(new Set(Object.keys(FRAME)))
     const headed = [...page.matchAll(/`(\w+)` (0x[0-9a-f]{2})/g)].map(([, name, type]) => [
@@ -81,6 +125,7 @@ describe('WIRE.md', () => {
   it.each([
     ['refusal', REFUSAL],
     ['member', MEMBER_STATE],
+    ['ack', REJECTION],
     ['decline', DECLINE],
   ] as const)('lists every reason code of the %s frame', (frame, table) => {
     const listed = (tablesUnder(page).get(frame) ?? []).map(([number, name]) => [

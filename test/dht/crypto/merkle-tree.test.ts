@@ -7,7 +7,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { buildMerkleTree, isInTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import { hex } from '../../core/crypto/golden.ts'
-import { flipped } from '../../core/session/handshake/peer-pair.ts'
+import { flipped } from '../../support/tampering.ts'
 import { cases } from '../../support/cases.ts'
 
 const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {

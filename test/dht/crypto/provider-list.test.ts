@@ -27,7 +27,8 @@ import {
 } from '../../../protocol/dht/records/provider-list.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
-import { flipped, identityNo, patched } from '../../core/session/handshake/peer-pair.ts'
+import { flipped, patched } from '../../support/tampering.ts'
+import { identityNo } from './identities.ts'
 
 const NOW = 1_800_000_000_000
 const HOW: ProviderListOptions = { createdMs: NOW, ttlSeconds: 86_400, region: 'weur' }

@@ -6,7 +6,7 @@ import { open, seal } from '../../../protocol/core/crypto/hpke.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { verifyPublication } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import type { Findings } from '../../core/crypto/findings.ts'
-import { flipped } from '../../core/session/handshake/peer-pair.ts'
+import { flipped } from '../../support/tampering.ts'
 import { type Correspondent, NOW, pairOf } from './correspondents.ts'
 
 async function compareBoxes(one: Suite, other: Suite, findings: Findings): Promise<void> {

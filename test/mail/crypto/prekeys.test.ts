@@ -28,7 +28,7 @@ import {
 } from '../../../protocol/mail/limits.ts'
 import { repositoryPath } from '../../../scripts/paths.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
-import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
+import { flipped, patched } from '../../support/tampering.ts'
 import { cases } from '../../support/cases.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
 import { packPrekeys, unpackPrekeys } from './stored-state.ts'

@@ -41,7 +41,9 @@ class Owner {
 
   constructor({ key, id: bytes, text: id, network }: MailOwner) {
     const [session, sessionSecret] = [suite.random(16), suite.random(16)]
-    const identity = { id, bytes, key, session, sessionSecret, connectionId: toBase64url(session) }
+    const connectionKey = { credentials: key.preimage, sign: key.signCompact } // Only links use it.
+    const connectionId = toBase64url(session)
+    const identity = { id, bytes, key, session, sessionSecret, connectionId, connectionKey }
     this.edges = new Edges([new URL(edge.url)], {
       network,
       identity,

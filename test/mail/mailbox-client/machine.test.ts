@@ -225,7 +225,7 @@ describe('a mailbox client that receives messages', () => {
 
   it('drops and counts frames that are meant for rooms, and does not close the socket on a refusal frame', () => {
     const scene = ownerSocket()
-    scene.sends(encode({ kind: 'left', position: 1, address: 1, reason: 'closed' }))
+    scene.sends(encode({ kind: 'appended', number: 1 }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))
     expect([scene.events, scene.machine.state]).toEqual([
       ['ready 3 50', 'drop unexpected'],

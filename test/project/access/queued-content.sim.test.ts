@@ -3,9 +3,11 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { PeerLink } from '../../../client/core/link/peer-link.ts'
+import type { SecureCarriers } from '../../../client/core/link/secure-carriers.ts'
 import type { Waypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
+import { fieldOf } from '../../support/released.ts'
 
 const SECRET = 'a secret of the vault'
 const NEWS = 'news from the lobby'
@@ -59,14 +61,12 @@ beforeEach(async () => {
 
   isStalled = false
   transmitted = ''
-  const link = team.sdk.getClient(ada.waypost).links.all.get(eve.waypost.connectionId) as PeerLink
-  const secure = link.ensureSecure()
-  const transmit = secure.transmit.bind(secure)
-  secure.transmit = (path, channel, frame) => {
-    if (!isStalled) {
-      transmitted += frame.map(decode).join('')
-      transmit(path, channel, frame)
-    }
+  const link = team.sdk.getClient(ada.waypost).links.findByPeer(eve.waypost.id) as PeerLink
+  const { keys } = fieldOf(link, '#secure') as SecureCarriers
+  const seal = keys.seal.bind(keys)
+  keys.seal = (packet) => {
+    transmitted += isStalled ? '' : decode(packet)
+    return seal(isStalled ? new Uint8Array() : packet)
   }
 })
 

@@ -68,7 +68,7 @@ const REACH: Readonly<Record<string, Reach>> = {
 // await, because cryptography is asynchronous in every runtime. Machines request cryptographic
 // operations through effects.
 const CRYPTO_FOLDER =
-  /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity|session\/(?:handshake|records)))\//
+  /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity|room\/delivery))\//
 
 // These features run only in Node.
 const NODE_FOLDER = /^client\/node\//

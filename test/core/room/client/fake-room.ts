@@ -22,6 +22,7 @@ export const WELCOME: WelcomeFrame = {
   kind: 'welcome',
   version: 1,
   resumed: false,
+  hasGap: false,
   greeted: false,
   address: 0x0001_0101,
   keepAliveMs: 10_000,
@@ -31,10 +32,8 @@ export const WELCOME: WelcomeFrame = {
   tokensBurst: 200,
   bytesPerSecond: 4 * 2 ** 20,
   bytesBurst: 8 * 2 ** 20,
-  logId: 1,
-  position: 1,
-  joinPosition: 1,
-  connectedAtMs: 1_000,
+  openedAtMs: 1,
+  sinceMs: 1_000,
   nowMs: 1_000,
 }
 
@@ -49,8 +48,10 @@ export function member(peer: number, session = 1, address = (peer << 16) | sessi
     address: address >>> 0,
     peer: filledBytes(32, peer),
     session: Uint8Array.of(session, ...filledBytes(15, peer)),
-    joinPosition: 1,
-    connectedAtMs: peer,
+    state: 'connected',
+    sinceMs: peer,
+    changedAtMs: peer,
+    mark: { number: 0, seenAtMs: 0 },
     credentials: new Uint8Array(),
     metadata: new Uint8Array(),
   }
@@ -58,7 +59,12 @@ export function member(peer: number, session = 1, address = (peer << 16) | sessi
 
 /** Returns the frame that announces a new member. */
 export function joins(newcomer: RosterMember, hello = new Uint8Array()): Frame {
-  return { kind: 'joined', member: newcomer, hello }
+  return { kind: 'member', member: newcomer, hello }
+}
+
+/** Returns the frame that announces a member's new state. */
+export function becomes(known: RosterMember, state: RosterMember['state']): Frame {
+  return joins({ ...known, state })
 }
 
 export const SELF = 0xff
@@ -66,10 +72,6 @@ export const SELF = 0xff
 export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput, RoomClientEffect> {
   readonly frames: Frame[] = []
   readonly here = new Set<string>()
-  /** What the client has read from the log. */
-  readonly read: string[] = []
-  /** The peers that were reported as having lost their sockets. */
-  readonly unreachable: unknown[] = []
   membership: JoinFrame['membership']
   joinMetadata: Uint8Array | undefined
   /** The socket on which the client has entered the room, until that socket is lost. */
@@ -101,7 +103,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
 
   /** Welcomes the client to a room that has restarted. */
   welcomesAfterRestart(...members: RosterMember[]): this {
-    return this.says({ ...WELCOME, logId: 2 }, { kind: 'roster', last: true, members })
+    return this.says({ ...WELCOME, openedAtMs: 2 }, { kind: 'roster', last: true, members })
   }
 
   says(...frames: Frame[]): this {
@@ -119,20 +121,6 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
         this.membership = effect.join.membership
         return
 
-      case 'logResumed':
-        this.read.push(
-          `${effect.resumption.log} log${effect.resumption.hasGap ? ' with a gap' : ''}`,
-        )
-        return
-
-      case 'reachChanged':
-        this.unreachable.push(effect.member.peer[0])
-        return
-
-      case 'logEntry':
-        this.read.push(`${effect.entry.kind} ${effect.entry.position}`)
-        return
-
       case 'sendMessage':
         return this.#recordMessage(effect.socket, effect.message)
 
@@ -140,7 +128,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
       case 'departed':
         return this.#recordRosterChange(effect)
 
-      case 'returned':
+      case 'reachChanged':
       case 'entryChanged':
         if (!this.here.has(effect.member.connectionId)) {
           throw new Error(`${effect.kind} was emitted for an absent member`)
@@ -151,6 +139,10 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
 
       case 'received':
         this.events.push(`heard ${effect.frameKind} ${effect.member.peer[0]}`)
+        return
+
+      case 'gap':
+        this.events.push('gap')
         return
 
       case 'interrupted':

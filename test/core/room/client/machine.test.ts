@@ -11,6 +11,7 @@ import {
   RECONNECT_MAX_MS,
 } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { EdgeClock } from '../../../../protocol/core/room/client/edge-clock.ts'
 import { WINDOW_MESSAGES } from '../../../../protocol/core/room/client/send-window.ts'
 import {
   KEEP_ALIVE_MS,
@@ -23,7 +24,7 @@ import {
   type RefusalCode,
 } from '../../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
-import { joins, member, Scenario, SELF, WELCOME } from './fake-room.ts'
+import { becomes, joins, member, Scenario, SELF, WELCOME } from './fake-room.ts'
 
 const joined = (...others: number[]) =>
   new Scenario().starts().welcomes(...others.map((peer) => member(peer)))
@@ -57,7 +58,7 @@ describe('a join', () => {
     scenario.says(joins(member(1), Uint8Array.of(7)), joins(member(2)))
     expect(scenario.events).toEqual(['entered, greeted', 'arrived 1.1 with a hello', 'arrived 2.1'])
     scenario.says(joins(member(1), Uint8Array.of(7)))
-    expect(scenario.events.slice(3)).toEqual(['returned 1'])
+    expect(scenario.events.slice(3)).toEqual(['reachChanged 1'])
   })
 
   it('is tried again if a socket gets no welcome in time', () => {
@@ -344,7 +345,7 @@ describe('the send window', () => {
   function sendIntoBacklog(scenario: Scenario, messages: number): Scenario {
     for (let sent = 0; sent < messages; sent++) {
       scenario
-        .dispatch({ kind: 'append', token: sent, payload: new Uint8Array(6) })
+        .dispatch({ kind: 'append', mark: { number: sent, seenAtMs: 0 }, payload: new Uint8Array(6) })
         .says({ kind: 'swept', nowMs: 1 })
         .after(20, 'dead')
     }
@@ -394,12 +395,7 @@ describe('the send window', () => {
 describe('the roster', () => {
   it('is updated when the room announces joins and leaves', () => {
     const scenario = joined()
-    scenario.says(joins(member(1)), {
-      kind: 'left',
-      position: 2,
-      address: 0x0001_0001,
-      reason: 'closed',
-    })
+    scenario.says(joins(member(1)), becomes(member(1), 'closed'))
 
     expect(scenario.events).toEqual(['entered', 'arrived 1.1', 'departed 1.1'])
   })
@@ -411,7 +407,7 @@ describe('the roster', () => {
       'arrived 1.1',
       'entered',
       'interrupted',
-      'returned 1',
+      'reachChanged 1',
       'entered again',
     ])
 
@@ -456,11 +452,11 @@ describe('the roster', () => {
   })
 
   it('keeps a reconnecting member until the room announces its leave', () => {
-    const { address, session } = member(1)
-    const scenario = joined(1).says({ kind: 'reconnecting', address })
+    const { session } = member(1)
+    const scenario = joined(1).says(becomes(member(1), 'reconnecting'))
     expect(scenario.after(HOUR_MS).here.size).toBe(1)
     expect(scenario.machine.canReach(toBase64url(session))).toBe(false)
-    expect(scenario.says({ kind: 'left', position: 2, address, reason: 'timeout' }).here.size).toBe(
+    expect(scenario.says(becomes(member(1), 'timeout')).here.size).toBe(
       0,
     )
   })
@@ -478,9 +474,9 @@ describe('the roster', () => {
 
   it('lists only connected members in a room that is used just to find peers', () => {
     const scenario = new Scenario({ dropsLostMembers: true }).starts()
-    scenario.welcomes(member(1), { ...member(2), connectedAtMs: 0 })
-    scenario.says({ kind: 'reconnecting', address: member(1).address })
-    scenario.says({ kind: 'returned', member: member(2) })
+    scenario.welcomes(member(1), { ...member(2), state: 'reconnecting' })
+    scenario.says(becomes(member(1), 'reconnecting'))
+    scenario.says(joins(member(2)))
     expect(scenario.events).toEqual(['arrived 1.1', 'entered', 'departed 1.1', 'arrived 2.1'])
   })
 
@@ -498,6 +494,74 @@ describe('the roster', () => {
     const scenario = joined(1)
     scenario.says(joins(member(2, 1, member(1).address)))
     expect(scenario.events.slice(2)).toEqual(['departed 1.1', 'arrived 2.1'])
+  })
+})
+
+describe('a client that reconnects', () => {
+  const reconnecting = () => joined(1).closes().after(RECONNECT_BASE_MS)
+  const logged = (peer: number, atMs: number) =>
+    ({ kind: 'logged', atMs, address: member(peer).address, payload: Uint8Array.of(1) }) as const
+
+  it('learns in order what has happened meanwhile, including a visit', () => {
+    const visitor = { ...member(2), state: 'closed', sinceMs: 1_002, changedAtMs: 1_004 } as const
+    const scenario = reconnecting().says(WELCOME, logged(1, 1_001), logged(2, 1_003))
+    scenario.says({ kind: 'roster', last: true, members: [visitor, member(1)] })
+
+    expect(scenario.events.slice(4)).toEqual([
+      'heard logged 1',
+      'arrived 2.1',
+      'heard logged 2',
+      'departed 2.1',
+      'entered again',
+    ])
+  })
+
+  it('applies nothing from a socket that breaks before the roster is complete', () => {
+    const scenario = reconnecting().says(WELCOME, logged(1, 1_001))
+    scenario.closes().after(2 * RECONNECT_BASE_MS)
+
+    expect(scenario.events).not.toContain('heard logged 1')
+    expect(scenario.membership).toMatchObject({ positionMs: WELCOME.nowMs, wantsReplay: true })
+  })
+
+  it('gives up on a replay that it has twice failed to download', () => {
+    const scenario = reconnecting()
+    for (let attempt = 0; attempt < 2; attempt++) {
+      scenario.says(WELCOME).closes().after(4 * RECONNECT_BASE_MS)
+    }
+
+    expect(scenario.membership?.wantsReplay).toBe(false)
+  })
+
+  it('names the members that it awaits after a restart, and drops one that is banned', () => {
+    const { peer, session } = member(1)
+    const scenario = reconnecting().welcomesAfterRestart()
+    expect(scenario.sent('awaiting')).toMatchObject([{ members: [{ peer, session }] }])
+
+    scenario.says(becomes(member(1, 1, 0), 'revoked'))
+    expect(scenario.events.at(-1)).toBe('departed 1.1')
+  })
+
+  it('takes a member with other credentials for one that has left and joined', () => {
+    const scenario = reconnecting().welcomes({ ...member(1), credentials: Uint8Array.of(9) })
+    expect(scenario.events.slice(3)).toEqual(['departed 1.1', 'arrived 1.1', 'entered again'])
+  })
+})
+
+describe('the user of an access frame', () => {
+  const stated = (user: string) =>
+    joined().says({ kind: 'access', session: member(1).session, denied: 1, user })
+
+  it('gives only the user id and the claims', () => {
+    const user = JSON.stringify({ userId: 'ada', claims: { level: 3 }, isImpostor: true })
+
+    expect([...stated(user).machine.roster.access.values()]).toEqual([
+      { denied: 1, user, userId: 'ada', claims: { level: 3 } },
+    ])
+  })
+
+  it.each(['{', 'null', '{"userId":["ada"]}'])('is malformed if it is %s', (user) => {
+    expect(stated(user).events.at(-1)).toBe('drop malformed')
   })
 })
 
@@ -551,7 +615,7 @@ describe('sent frames', () => {
     }
 
     moveCursor(3_000)
-    scenario.dispatch({ kind: 'append', token: 1, payload: new Uint8Array(100) })
+    scenario.dispatch({ kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload: new Uint8Array(100) })
     moveCursor(500)
     expect(scenario.sent('append')).toHaveLength(1)
   })
@@ -638,5 +702,46 @@ describe('when the edge announces invalid limits', () => {
     broadcast(scenario, 'hello')
     scenario.dispatch({ kind: 'endOfTurn' }).after(60_000)
     expect(scenario.sent('broadcast').length).toBe(1)
+  })
+})
+
+it('a member counts as an active sender for two seconds after it changes its metadata', () => {
+  const scenario = new Scenario().starts().welcomes(member(1), member(2))
+  const describes = (peer: number, value: number) =>
+    scenario.says({
+      kind: 'metadata',
+      address: member(peer).address,
+      metadata: Uint8Array.of(value),
+    })
+  describes(1, 1)
+  describes(2, 1)
+  describes(2, 2)
+
+  expect(scenario.machine.activeSenders(scenario.nowMs)).toBe(1)
+  expect(scenario.machine.activeSenders(scenario.nowMs + 2_000)).toBe(0)
+})
+
+describe('the edge’s clock', () => {
+  const OFFSET_MS = 1_700_000_000_000
+
+  it('is exact on a symmetric connection, even if some answers are delayed', () => {
+    const clock = new EdgeClock()
+    clock.reset(OFFSET_MS, 400)
+    clock.onPinged(1_000)
+    clock.onAnswer(1_080, OFFSET_MS + 1_040)
+    clock.onPinged(2_000)
+    clock.onAnswer(2_900, OFFSET_MS + 2_040)
+
+    expect(clock.read(3_000)).toBe(OFFSET_MS + 3_000)
+  })
+
+  it('does not go backwards when another server’s clock is behind', () => {
+    const clock = new EdgeClock()
+    clock.reset(OFFSET_MS, 0)
+    const before = clock.read(1_000)
+    clock.reset(OFFSET_MS + 500, 1_000)
+
+    expect(clock.read(1_100)).toBe(before)
+    expect(clock.read(2_000)).toBe(OFFSET_MS + 1_500)
   })
 })

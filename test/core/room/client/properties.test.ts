@@ -12,7 +12,7 @@ import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { SEND_QUEUE } from '../../resources.ts'
 import { anyFrame, frameLike } from '../../wire/arbitrary.ts'
-import { joins, member, Scenario, WELCOME } from './fake-room.ts'
+import { becomes, joins, member, Scenario, WELCOME } from './fake-room.ts'
 
 type Step = (scenario: Scenario) => void
 
@@ -57,9 +57,9 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   {
     weight: 3,
     arbitrary: someone.map(
-      ({ address }): Step =>
+      (each): Step =>
         (scenario) =>
-          scenario.says({ kind: 'left', position: 2, address, reason: 'closed' }),
+          scenario.says(becomes(each, 'closed')),
     ),
   },
   {
@@ -113,7 +113,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   {
     weight: 3,
     arbitrary: fc
-      .record({ to: someone, as: fc.constantFrom('relay' as const, 'signal' as const) })
+      .record({ to: someone, as: fc.constantFrom('relay' as const, 'probe' as const) })
       .map(
         ({ to, as }): Step =>
           (scenario) =>

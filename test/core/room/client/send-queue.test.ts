@@ -203,10 +203,9 @@ describe('an urgent frame', () => {
     }
 
     drain(outgoing, 1_000, START_MS, START_MS + 100)
-    const signal = encode({ kind: 'signal', address: 1, payload: new Uint8Array(10) })
-    outgoing.pushUrgent(signal)
+    outgoing.pushUrgent(encode({ kind: 'probe', address: 1 }))
     const [next] = drain(outgoing, 1_000, outgoing.wakeAtMs() ?? 0, START_MS + 60_000)
-    expect(typesIn(next?.messages ?? [])[0]).toBe(FRAME.signal)
+    expect(typesIn(next?.messages ?? [])[0]).toBe(FRAME.probe)
     expect(next?.atMs).toBeLessThan(START_MS + 400)
   })
 
