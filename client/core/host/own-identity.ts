@@ -1,6 +1,6 @@
 // Builds `host.self`, the view of the client's identity that a feature gets. It leaves out the
 // core's secrets, and its key refuses to sign in the core's signature contexts, so that a feature
-// cannot sign a handshake or a request for admission to the edge.
+// cannot sign a link's keys or a request for admission to the edge.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'

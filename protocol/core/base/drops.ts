@@ -10,35 +10,24 @@ export type DropReason =
   | 'no-such-member' // the recipient has left, or another member now has its slot
   | 'slow-receiver' // the recipient has not read its earlier messages
   | 'duplicate' // already received
-  | 'stale' // belongs to an attempt or epoch that has ended
+  | 'stale' // belongs to an attempt or a key that has been replaced
   | 'over-window' // more than the sender was allowed to send
   | 'unknown-peer' // the sender is not in the roster
   | 'not-allowed' // the sender lacks the right to send this
   | 'stranger' // an application message from a peer that only a feature is connected to
 
-  // Handshakes
-  | 'not-a-key' // an invalid encapsulation key, ciphertext or room key
-  | 'wrong-peer' // a different peer answered
-  | 'signature' // a handshake, broadcast or presence has an invalid signature
-  | 'mac' // a request to add a path has the wrong MAC
+  // Cards, keys and frames
+  | 'not-a-key' // an invalid encapsulation key or ciphertext
+  | 'wrong-peer' // a card that is not the endpoint's
+  | 'signature' // a card, key, broadcast or presence has an invalid signature
+  | 'unopened' // decryption failed: the frame was modified, or encrypted with another key
+  | 'no-key' // we lack the frame's key
+  | 'overloaded' // frames arrive faster than they can be opened
 
-  // Handshakes, records and a room's frames
-  | 'unopened' // decryption failed: the message was modified, or encrypted with other keys
-  | 'replayed' // a repeated path number or record, or a record older than the replay window
-
-  // Records
-  | 'closed' // the path or the link has been closed
-  | 'epoch' // the record's keys are not known yet, or have been erased
-  | 'out-of-order' // not the next record on an ordered channel
-
-  // Rooms and their keys
+  // Rooms
   | 'wrong-room' // a message for a room that we are not in
   | 'not-a-member' // the sender did not appear in the room's roster in time, or lacks the password
-  | 'no-key' // an unreliable frame could not be sent, because we have no acceptable key yet
-  | 'too-much-held' // too many messages are waiting for a key, or for their sender to join
-  | 'overloaded' // frames arrive faster than they can be decrypted
-  | 'passed' // a later presence of the same member has already arrived
-  | 'key-unsent' // our key request or our answer did not reach the member
+  | 'too-much-held' // too many messages are waiting for a listener, or for their sender to join
   | 'resignation-unsent' // a member did not get our notice that we cannot be the room's host
   | 'unwanted' // the sender is blocked, or nobody here wants its message
 

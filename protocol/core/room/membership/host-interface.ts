@@ -51,7 +51,7 @@ export type MembershipInput<Message> =
   | { readonly kind: 'departed'; readonly member: ConnectionId; readonly isDeliberate: boolean }
   /** The member's user, rights or path have changed. */
   | { readonly kind: 'detailsChanged'; readonly member: ConnectionId }
-  /** The member has sent us something, such as a step of a handshake. */
+  /** The member has sent us something, such as its card. */
   | { readonly kind: 'signOfLife'; readonly member: ConnectionId }
   /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
