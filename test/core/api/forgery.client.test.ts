@@ -122,7 +122,7 @@ it("offers no file to a peer that is given the recipient's connection id while t
   // reuse his connection id.
   client.openStream = (endpoint) => {
     const opening = openStream(endpoint)
-    links.end(links.findByPeer(bob.id)!)
+    links.end(links.findByEndpoint(endpoint)!)
 
     const { connection, members } = client.rooms.byName.get(name)!
     const member = members.find(({ id }) => id === eve.id)!

@@ -10,7 +10,7 @@ import {
   SIZES,
   type Suite,
 } from '../../../protocol/core/crypto/suite.ts'
-import { flipped } from '../session/handshake/peer-pair.ts'
+import { flipped } from '../../support/tampering.ts'
 import { Findings } from './findings.ts'
 import { compareMeetings } from './meetings.ts'
 

@@ -153,7 +153,7 @@ describe('length fields', () => {
         hello: Uint8Array.of(1, 2, 3),
         metadata: new Uint8Array(),
       },
-      50,
+      51,
     ],
     ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 78],
   ] as const)(
