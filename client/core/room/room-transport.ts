@@ -183,6 +183,10 @@ export class RoomTransport {
       this.#renewOwnKeySoon()
     }
 
+    // The application needs the member's presence again, even if it has not changed.
+    const sender = this.#findSender(member) as Sender
+    sender.presenceFrame = undefined
+
     this.onListed(member)
   }
 
@@ -200,13 +204,11 @@ export class RoomTransport {
 
   /** `atMs` is the edge's time of the departure, or 0. */
   removeMember(member: KnownMember, departure: Departure, atMs: number): void {
-    // If the edge has removed us, all members depart before the room closes. An outbox that is
-    // online would take that for an empty room, and report our sends as successful.
-    if (this.#room.connection.machine.state === 'ended') {
-      this.setOnline(false)
+    // When our own connection ends, all members depart. That is no reason for our sends to succeed
+    // in an empty room, or to fail for any other reason than `end` will give.
+    if (this.#room.connection.machine.state !== 'ended') {
+      this.#outbox.removeMember(member)
     }
-
-    this.#outbox.removeMember(member)
 
     // Even a guest may have a key, from an earlier stay as a member.
     const isBanned = departure === 'revoked'
@@ -265,7 +267,6 @@ export class RoomTransport {
     // Only a hostile edge lists an earlier stay again, whose frames then fail their check.
     if (former !== undefined && former.origin.stay >= stay) {
       former.member = member
-      former.presenceFrame = undefined
       this.#formerSenders.delete(key)
       this.#senders.set(key, former)
       return

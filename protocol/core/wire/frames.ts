@@ -26,7 +26,7 @@ const membership = t.record({
 
 const membershipBytes = t.sized(t.rest, t.u8)
 
-/** join-request.ts writes the frame, so that a page's first script does not need these codecs. */
+/** join-request.ts writes the frame, so that a page does not need this file. */
 const join: t.Codec<Join> = {
   write: writeJoin,
   read: (from) => {

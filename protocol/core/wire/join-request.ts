@@ -1,5 +1,5 @@
-// Writes the request with which a client joins a room or another object at the edge. A page
-// downloads this before the rest of the client, so it imports almost nothing. frames.ts reads it.
+// Writes the request with which a client joins a room or another object at the edge. frames.ts
+// reads it.
 
 import { Writer } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'

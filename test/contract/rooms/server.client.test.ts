@@ -24,6 +24,8 @@ it('online() lists each user once, and nobody notices it', async () => {
   const room = await (await openClient(edge.url, ada)).join(name)
   await (await openClient(edge.url, ada)).join(name)
   await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
+  await expect.poll(() => room.peers.length).toBe(2)
+
   const events: unknown[] = []
   room.on('join', (peer) => events.push(peer))
 
