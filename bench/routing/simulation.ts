@@ -4,8 +4,8 @@
 import type { PathName } from '../../protocol/core/base/traffic.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../protocol/core/webrtc/paths/limits.ts'
-import { PathChoice } from '../../protocol/core/webrtc/paths/path-choice.ts'
-import { fastestServer, serversToTime } from '../../protocol/core/webrtc/paths/profile.ts'
+import { PathChoice } from '../../protocol/connections/paths/path-choice.ts'
+import { fastestServer, serversToTime } from '../../protocol/connections/paths/profile.ts'
 import { measuredLatency, seededLatency } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
 import type { LongRunOptions, LongRunResult } from '../../test/support/long-run.ts'
@@ -72,8 +72,7 @@ function choosePath(routes: Record<PathName, Route>, directCents: number, random
   const choice = new PathChoice(() => ({ direct: directCents, relay: RELAY_CENTS }))
   for (let nowMs = 0; Number.isFinite(nowMs); nowMs = Math.max(nowMs, choice.wakeAtMs)) {
     choice.advance(routes.direct.trueMs, true, nowMs)
-    const token = choice.compareIfDue(nowMs)
-    if (token === undefined) {
+    if (!choice.compareIfDue(nowMs)) {
       continue
     }
 
@@ -82,7 +81,7 @@ function choosePath(routes: Record<PathName, Route>, directCents: number, random
       .sort((one, other) => one.atMs - other.atMs)
     for (const { path, atMs } of pongs) {
       nowMs = atMs
-      choice.matchPong(path, token, nowMs)
+      choice.onPong(path, nowMs)
     }
   }
 

@@ -214,7 +214,7 @@ export class SharedAgreement {
 
   #sendToPeer(to: Endpoint, bytes: Uint8Array): void {
     this.#host.peers
-      .send(to, bytes, { priority: 'high', share: 'consensus', mayHandshake: true })
+      .send(to, bytes, { priority: 'high', share: 'consensus', waitsForKeys: true })
       .catch((error: WaypostError) => {
         // Members come and go, and the machine resends whatever they have missed.
         if (error.code !== 'peer-unreachable') {

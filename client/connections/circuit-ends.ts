@@ -52,22 +52,14 @@ export class CircuitEnds {
    * peer is blocked, or if it was introduced and is already reachable.
    */
   open(peer: string, route: CircuitRoute, kind: OpenCircuit['kind']): OpenCircuit | undefined {
-    // The link hands us its encrypted packets (`relay`), which travel in `record` frames. It also
-    // hands us the WebRTC signals with which it tries to connect directly.
-    const send = async (content: 'relay' | 'signal', bytes: Uint8Array) => {
-      if (content === 'signal') {
-        // If the signal is lost, the negotiation times out.
-        await this.sendOverLink(peer, { kind: 'signal', bytes })
-      } else {
-        await this.#signing.get(route)
-        this.sendThrough(route.forwarder, peer, 'record', bytes)
-      }
+    const send = async (frame: Uint8Array) => {
+      await this.#signing.get(route)
+      this.sendThrough(route.forwarder, peer, 'record', frame)
     }
 
     const links = getLinks(this.#host)
     const endpoint = parseEndpointKey(peer)
-    const isCutOff = kind === 'room'
-    const end = links.openCircuit(endpoint, send, isCutOff)
+    const end = links.openCircuit(endpoint, send, { isCutOff: kind === 'room' })
     if (end === undefined) {
       return undefined
     }
@@ -82,14 +74,10 @@ export class CircuitEnds {
     return circuit
   }
 
-  /**
-   * Pass `isCutOff` if no other path reaches the peer. The link then restarts its handshake, which
-   * the loss of the circuit may have interrupted.
-   */
-  close(peer: string, { isCutOff = false }: { isCutOff?: boolean | undefined } = {}): void {
+  close(peer: string): void {
     const circuit = this.#byPeer.get(peer)
     this.#byPeer.delete(peer)
-    circuit?.end.close(isCutOff)
+    circuit?.end.close()
   }
 
   /** Asks the peer to open its end too. The request is signed, so the forwarder cannot forge it. */
@@ -116,7 +104,7 @@ export class CircuitEnds {
 
   /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
   sendOverLink(peer: string, frame: Frame): Promise<boolean> {
-    return trySend(this.#host, parseEndpointKey(peer), encodeFrame(frame), { mayHandshake: true })
+    return trySend(this.#host, parseEndpointKey(peer), encodeFrame(frame), { waitsForKeys: true })
   }
 }
 

@@ -76,8 +76,6 @@ export class Circuits {
         return this.#ownForwarder.forward(sender, frame)
       case 'forwarded':
         return this.#receiveThrough(sender, frame)
-      case 'signal':
-        return this.#ends.byPeer.get(sender)?.end.receive('signal', frame.bytes)
     }
   }
 
@@ -112,7 +110,7 @@ export class Circuits {
     }
 
     if (isPacket) {
-      circuit.end.receive('relay', bytes)
+      circuit.end.receive(bytes)
     } else {
       // This leaves a room's circuit open. Its ends test it regularly, and notice if it has failed.
       this.introduced.close(peer)

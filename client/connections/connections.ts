@@ -17,6 +17,7 @@ import type { Contact, Endpoint, FeatureHost } from '../core/index.ts'
 import { extendCore, getLinks, getLinkTuning } from '../core/internals.ts'
 import { Circuits } from './circuits.ts'
 import { holdLink } from './held-link.ts'
+import type { Probes } from './paths/probes.ts'
 import { Pool } from './pool.ts'
 import { applySettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
@@ -41,11 +42,13 @@ export class Connections {
    * frames.
    */
   readonly #overlays = new Map<number, JoinedOverlay>()
+  readonly #probes: Probes
   #areLinksConfigured = false
 
   /** `isInteractive` returns true while the application's traffic is sensitive to latency. */
-  constructor(host: FeatureHost, isInteractive: () => boolean) {
+  constructor(host: FeatureHost, probes: Probes, isInteractive: () => boolean) {
     this.host = host
+    this.#probes = probes
     this.traffic = new Traffic(host, this.settings, isInteractive)
     this.circuits = new Circuits(host, this.settings, this.traffic, (peer) =>
       this.pool.isHeld(peer),
@@ -94,6 +97,7 @@ export class Connections {
     const isSlow = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS
 
     this.#areLinksConfigured = true
+    this.#probes.repeatsDatagrams = errorCorrection === 'on' && !isSlow
     getLinkTuning(this.host).configure({
       ...this.settings,
       redundancy: isSlow ? 'off' : redundancy,
@@ -162,7 +166,6 @@ export class Connections {
       case 'forward':
       case 'forwarded':
       case 'relayOffer':
-      case 'signal':
         return this.circuits.receive(from, frame)
 
       default:

@@ -24,8 +24,8 @@ import type { Traffic } from './traffic.ts'
 const DRAIN_MS = 20
 /**
  * On a slow link, only frames of high priority are forwarded. After we have introduced two peers to
- * each other, this many of their bytes get high priority, so that they can still complete their
- * handshake and connect directly.
+ * each other, this many of their bytes get high priority, so that they can still exchange their
+ * keys and connect directly.
  */
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100

@@ -30,7 +30,8 @@ declare module '../core/index.ts' {
 
 /**
  * Makes this client's streams and files yield to its unreliable messages, as a game needs, and lets
- * it cooperate with peers that manage their links. The other functions here also turn that on.
+ * it cooperate with peers that manage their links. The client also detects its NAT, and measures
+ * which path and which TURN server are fastest. The other functions here turn all that on too.
  *
  * @example
  * const waypost = await connect('/edge', { features: [connections] })

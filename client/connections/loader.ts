@@ -6,6 +6,7 @@ import { lazy } from '../../protocol/core/base/promises.ts'
 import { type FeatureHost, getFeatureHost, loadCode, oncePer, type Waypost } from '../core/index.ts'
 import { extendCore, type StreamShaper } from '../core/internals.ts'
 import { Interactivity } from './interactivity.ts'
+import { Probes } from './paths/probes.ts'
 
 /** Returns the client's loader. The first call creates it, which installs the feature. */
 export const getLoader = oncePer(
@@ -14,6 +15,8 @@ export const getLoader = oncePer(
 
 export class Loader {
   readonly #host: FeatureHost
+  /** These must see a link's first attempt to connect, so they are not loaded later. */
+  readonly #probes: Probes
   readonly interactivity: Interactivity
   /**
    * Loads the implementation once. `load.promise` is set from the first call on. A failure clears
@@ -21,7 +24,7 @@ export class Loader {
    */
   readonly load = lazy(() =>
     loadCode(() => import('./connections.ts')).then(
-      ({ Connections }) => new Connections(this.#host, () => this.interactivity.isActive),
+      ({ Connections }) => new Connections(this.#host, this.#probes, () => this.interactivity.isActive),
       (error) => {
         this.#host.report.failure('loading')(error)
         throw error
@@ -31,11 +34,12 @@ export class Loader {
 
   constructor(host: FeatureHost) {
     this.#host = host
+    this.#probes = new Probes(host)
     this.interactivity = new Interactivity(host)
     host.peers.onMessage((from, bytes) => {
       this.load().then((connections) => connections.receive(from, bytes), ignoreLoadFailure)
     })
-    extendCore(host, { streamShaper: this.#createStandInShaper() })
+    extendCore(host, { probes: this.#probes, streamShaper: this.#createStandInShaper() })
   }
 
   /**

@@ -7,7 +7,6 @@ import {
   CIRCUIT_TICK_MS,
   type ForwarderTable,
   isChooser,
-  type RoomMember,
 } from '../../protocol/connections/forwarder-table.ts'
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -67,12 +66,12 @@ export class RoomCircuits {
 
     this.#table.tick(members, nowMs(), Math.random)
     this.#ownForwarder.offer(members.keys(), this.#table)
-    this.#closeUnchosen(members)
+    this.#closeUnchosen()
     this.#openAndProbeChosen()
   }
 
   /** Closes the circuits whose route the table has given up or replaced. */
-  #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
+  #closeUnchosen(): void {
     for (const [peer, { kind, route }] of this.#ends.byPeer) {
       const chosenRoute = this.#table.chosenRoutes.get(peer)
 
@@ -85,8 +84,7 @@ export class RoomCircuits {
 
       // The table keeps the same route object for as long as it stands by that choice.
       if (chosenRoute !== route) {
-        // If the edge cannot reach the peer either (`isCutOff`), the link restarts its handshake.
-        this.#ends.close(peer, { isCutOff: members.get(peer)?.isCutOff })
+        this.#ends.close(peer)
       }
     }
   }

@@ -10,8 +10,10 @@ import {
   SETTING_RANGES,
 } from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { PATH_PING_MS } from '../../protocol/core/link/limits.ts'
 import { checkChoice, checkOptions } from '../core/index.ts'
+
+/** How long the answer to a ping may take on a slow but healthy link. */
+const PONG_WAIT_MS = 1_500
 
 /** In each pair, the first setting must not exceed the second. */
 const ORDERED_PAIRS = [
@@ -60,9 +62,9 @@ export function applySettings(
   }
 
   // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
-  if (merged.suspectMs < merged.pingIntervalMs + PATH_PING_MS) {
+  if (merged.suspectMs < merged.pingIntervalMs + PONG_WAIT_MS) {
     throw new RangeError(
-      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_PING_MS}`,
+      `configure: suspectMs must exceed pingIntervalMs by at least ${PONG_WAIT_MS}`,
     )
   }
 

@@ -19,9 +19,8 @@ import type { BandwidthRequest, BandwidthRunner } from './bandwidth-runner.ts'
  */
 const EDGE_PEER = 'edge/'
 
-/** The lanes of the application's messages, and of its replies and presence. */
-const MESSAGE_LANE = 'messages'
-const REPLY_LANE = 'replies'
+/** The lanes of the application's messages. Its replies and presence have the lane `replies`. */
+const MESSAGE_LANES = ['messages', 'broadcasts']
 
 interface GatedLink extends Endpoint {
   /** Makes the link try its waiting fragments again. */
@@ -70,13 +69,13 @@ export class Shaper implements StreamShaper {
 
   /** Returns the gate for one reliable message. The link calls it before each fragment. */
   createGate(link: GatedLink, lane: string, options: GateOptions = {}): Gate | undefined {
-    const isApplicationLane = lane === MESSAGE_LANE || lane === REPLY_LANE
+    const isApplicationLane = MESSAGE_LANES.includes(lane) || lane === 'replies'
     const { priority = 'normal', share = isApplicationLane ? 'live' : 'exempt' } = options
     const peer = toEndpointKey(link)
 
     // The number of the application's messages per second is limited too. The first request for
     // bytes pays for that.
-    let owesMessageCharge = lane === MESSAGE_LANE
+    let owesMessageCharge = MESSAGE_LANES.includes(lane)
     if (
       share === 'exempt' ||
       !this.#machine.isMessageLimited(peer, { startsAppMessage: owesMessageCharge })

@@ -74,9 +74,11 @@ export {
   DATA_CHANNELS,
   type DirectPath,
   type DirectPathHost,
+  type NegotiationObserver,
 } from './webrtc/direct-path.ts'
-export { withCurrentRole, withLowHostPriority } from './webrtc/ice-restarts.ts'
+export { gather, timeTurnServer } from './webrtc/ice-probes.ts'
 export type { IceServers } from './webrtc/ice-servers.ts'
+export type { Negotiation } from './webrtc/negotiation.ts'
 export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
 
 // biome-ignore-end assist/source/organizeImports: see above

@@ -29,7 +29,7 @@ export function buildStatus(client: StatusSource): Status {
     error: client.parts.tokens?.loginError,
     edge: report.edge,
     transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
-    nat: client.links.direct?.nat,
+    nat: client.features?.extensions.probes?.nat,
     unsent: client.unsent,
     links: report.links.map(summarizeLink),
     report,
@@ -59,7 +59,7 @@ function buildReport(client: StatusSource): ClientReport {
     edge: edges.current.url.href,
     edges: edges.status,
     network,
-    turn: links.direct?.turn,
+    turn: links.direct?.servers.status,
     rooms: [...rooms.byName.values()]
       .filter(({ view }) => view !== undefined)
       .map(({ status }) => status),

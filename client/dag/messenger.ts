@@ -167,7 +167,7 @@ export class Messenger {
   /** Resolves once the message has arrived or is lost. */
   #transmit(to: Endpoint, bytes: Uint8Array): Promise<void> {
     return this.#host.peers
-      .send(to, bytes, { share: 'consensus', mayHandshake: true })
+      .send(to, bytes, { share: 'consensus', waitsForKeys: true })
       .catch((error: WaypostError) => {
         // Members come and go, and request whatever they have missed.
         if (error.code !== 'peer-unreachable') {

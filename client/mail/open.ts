@@ -63,7 +63,7 @@ function answerProbes({ peers, report }: FeatureHost): void {
       report.dropped('malformed')
     } else if (probe === 'question') {
       // A peer that gets no answer uses our mailbox anyway, so a failure loses nothing.
-      const options = { priority: 'critical', mayHandshake: true } as const
+      const options = { priority: 'critical', waitsForKeys: true } as const
       peers.send(from, encodeProbe('answer'), options).catch(() => {})
     }
   })

@@ -81,7 +81,7 @@ export class PeerProbes {
     this.#probes.set(tabKey(tab), probe)
 
     // If the link fails, the waiting messages are mailed, and the next one asks again.
-    const options = { priority: 'critical', mayHandshake: true, wantsAbsenceNotice: true } as const
+    const options = { priority: 'critical', waitsForKeys: true, wantsAbsenceNotice: true } as const
     this.#host.peers.send(endpoint, encodeProbe('question'), options).catch(() => {
       this.#probes.delete(tabKey(tab))
       decided.resolve()

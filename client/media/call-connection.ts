@@ -5,7 +5,8 @@
 import type { CallOperation, ConnectionSnapshot } from '../../protocol/media/machine.ts'
 import type { ListedStream, SignalContent } from '../../protocol/media/signals.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { getConnectivity, withCurrentRole } from '../core/internals.ts'
+import { getConnectivity } from '../core/internals.ts'
+import { withCurrentRole } from './ice-restarts.ts'
 import { type OutgoingStreams, OutgoingTracks } from './tracks.ts'
 
 export interface CallConnectionListener {

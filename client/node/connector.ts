@@ -10,7 +10,6 @@ import {
   type Connector,
   type DirectPathHost,
   extendCore,
-  type IceServers,
 } from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts } from './local-addresses.ts'
@@ -147,8 +146,8 @@ export class NodeConnector implements Connector, Transports {
     return this.natProbe.detect(stunUrls)
   }
 
-  create(pathId: number, servers: IceServers, pathHost: DirectPathHost): NodePath {
-    const path = new NodePath(pathId, servers, pathHost, this)
+  create(pathHost: DirectPathHost, offer: string | undefined): NodePath {
+    const path = new NodePath(pathHost, this, offer)
     this.#paths.add(path)
     return path
   }

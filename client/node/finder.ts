@@ -94,7 +94,6 @@ export class Finder {
     return new GroupMembers(this.#host, this.#key, {
       closed: this.#closing.signal,
       isAccepted: (id) => this.#isAccepted(id),
-      onVerified: (endpoint) => this.#introductions.markVerified(endpoint),
       onJoin: (peer) => this.#listeners.emit('join', peer),
       onLeave: (peer) => this.#listeners.emit('leave', peer),
     })

@@ -38,8 +38,6 @@ interface MembersOwner {
   readonly closed: AbortSignal
   /** Returns true if the application accepts this peer. */
   isAccepted(id: PeerId): boolean
-  /** Called when a peer's proof is valid, before its link is revealed and `onJoin` is called. */
-  onVerified(endpoint: Endpoint): void
   onJoin(peer: NodePeer): void
   onLeave(peer: NodePeer): void
 }
@@ -203,7 +201,6 @@ export class GroupMembers {
     const peer = { id, connectionId, source }
 
     this.#verified.set(connectionId, peer)
-    this.#owner.onVerified(peer)
 
     // Let the application use the link, and start a direct connection if it is still relayed.
     getLinks(this.#host).reveal(peer)

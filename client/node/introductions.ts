@@ -2,8 +2,8 @@
 // and each sends an *introduction*: the tag that identifies their group, its peer id, and its
 // connection id. socket-circuits.ts then runs a link over the socket.
 //
-// An introduction is only a claim. A peer is *verified* once it has proved over that link that it
-// belongs to the group. Until then, its socket is closed after a timeout, or to make room.
+// An introduction is only a claim. A socket is *verified* once the peer has proved over it that it
+// has that id and belongs to the group. Until then, it is closed after a timeout, or to make room.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -12,16 +12,15 @@ import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/iden
 import { SESSION_BYTES as CONNECTION_ID_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { VERIFY_MS } from '../../protocol/node/limits.ts'
-import { type Endpoint, nowMs } from '../core/index.ts'
-import { HandshakeLimit } from '../core/internals.ts'
+import type { Endpoint } from '../core/index.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { TAG_BYTES } from './group-key.ts'
 import { type CircuitConnector, SocketCircuits } from './socket-circuits.ts'
 import type { TcpListener } from './tcp-listener.ts'
 
 /**
- * Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is
- * closed.
+ * Maximum number of sockets that are not verified yet. Beyond this, we close the oldest of the
+ * address that has the most, so that a flood hurts only its own address.
  */
 const UNVERIFIED_MAX = 256
 
@@ -46,12 +45,7 @@ export class Introductions {
   readonly #owner: IntroductionsOwner
   readonly #ownIntroduction: Uint8Array
   readonly #sockets = new Set<FrameSocket>()
-  /** Who the other end of a socket claims to be, once its introduction has arrived. */
-  readonly #claims = new WeakMap<FrameSocket, Endpoint>()
-  /** Sockets whose peers are not verified, the oldest first. */
-  readonly #unverified = new Set<FrameSocket>()
   readonly #circuits: SocketCircuits
-  readonly #handshakeLimit = new HandshakeLimit(nowMs)
   readonly #stopExpecting: (() => void) | undefined
 
   constructor(connector: IntroductionsConnector, tag: Uint8Array, owner: IntroductionsOwner) {
@@ -60,7 +54,7 @@ export class Introductions {
     this.#groupTag = tag
     this.#owner = owner
     this.#ownIntroduction = Buffer.concat([tag, peerIdBytes, connectionIdBytes])
-    this.#circuits = new SocketCircuits(connector, (endpoint) => owner.isVerified(endpoint))
+    this.#circuits = new SocketCircuits(connector)
     this.#stopExpecting = connector.tcpListener?.expect('introduction', tag, (socket, payload) =>
       this.#answerIncoming(socket, payload),
     )
@@ -74,7 +68,6 @@ export class Introductions {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
     this.#track(socket)
-    this.#closeUnlessVerifiedInTime(socket)
 
     // These handlers serve only until the first frame. `attach` then replaces them.
     socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER_MESSAGE))
@@ -83,8 +76,6 @@ export class Introductions {
       if (endpoint === undefined) {
         return socket.close()
       }
-
-      this.#claims.set(socket, endpoint)
 
       if (address.id !== undefined && address.id !== endpoint.id) {
         reject(new Error(`a different peer answered at this address: ${endpoint.id}`))
@@ -99,20 +90,12 @@ export class Introductions {
       }
 
       const reached = { host: socket.tcp.remoteAddress ?? address.host, port: address.port }
-      this.#circuits.attach(socket, endpoint, { kind: 'outgoing', address: reached })
+      this.#circuits.attach(socket, endpoint, reached)
       this.#owner.onIntroduced(endpoint, source)
     }
 
     socket.send('introduction', this.#ownIntroduction)
     return promise
-  }
-
-  /** Protects the endpoint's socket from being closed to make room for unverified ones. */
-  markVerified(endpoint: Endpoint): void {
-    const socket = this.#circuits.findSocket(endpoint)
-    if (socket !== undefined) {
-      this.#unverified.delete(socket)
-    }
   }
 
   close(): void {
@@ -130,50 +113,46 @@ export class Introductions {
     // so that the dialler learns that the address is ours.
     const isSelf = endpoint?.id === this.#connector.host.self.id
     const isWanted = endpoint !== undefined && (isSelf || this.#owner.mayAdd(endpoint.id))
-    if (!isWanted || !this.#handshakeLimit.admits(socket.tcp.remoteAddress ?? '')) {
+    if (!isWanted) {
       this.#connector.host.report.dropped('stranger')
       return socket.close()
     }
 
     this.#track(socket)
-    this.#closeUnlessVerifiedInTime(socket)
-    this.#claims.set(socket, endpoint)
     socket.send('introduction', this.#ownIntroduction)
 
     if (isSelf) {
       socket.close()
     } else {
-      this.#circuits.attach(socket, endpoint, { kind: 'incoming' })
+      this.#circuits.attach(socket, endpoint)
       this.#owner.onIntroduced(endpoint, 'incoming')
     }
   }
 
-  #closeUnlessVerifiedInTime(socket: FrameSocket): void {
-    const timer = setTimeout(() => {
-      const claimed = this.#claims.get(socket)
-      if (claimed === undefined || !this.#owner.isVerified(claimed)) {
-        socket.close()
-      }
-    }, VERIFY_MS)
-
-    socket.tcp.once('close', () => clearTimeout(timer))
+  #isVerified(socket: FrameSocket): boolean {
+    const endpoint = this.#circuits.findProvenEndpoint(socket)
+    return endpoint !== undefined && this.#owner.isVerified(endpoint)
   }
 
   /** Remembers a new socket until it closes, and makes room for it among the unverified ones. */
   #track(socket: FrameSocket): void {
-    this.#sockets.add(socket)
-    this.#unverified.add(socket)
+    const timer = setTimeout(() => this.#isVerified(socket) || socket.close(), VERIFY_MS)
 
-    const [oldest] = this.#unverified
-    if (oldest !== undefined && this.#unverified.size > UNVERIFIED_MAX) {
-      this.#unverified.delete(oldest)
+    this.#sockets.add(socket)
+    socket.tcp.once('close', () => {
+      clearTimeout(timer)
+      this.#sockets.delete(socket)
+    })
+
+    const unverified = [...this.#sockets].filter((each) => !this.#isVerified(each))
+    if (unverified.length > UNVERIFIED_MAX) {
+      const byAddress = Map.groupBy(unverified, ({ tcp }) => tcp.remoteAddress)
+      const [largestGroup] = [...byAddress.values()].sort((a, b) => b.length - a.length)
+      const oldest = largestGroup?.[0] as FrameSocket
+
+      this.#sockets.delete(oldest)
       oldest.close()
     }
-
-    socket.tcp.once('close', () => {
-      this.#sockets.delete(socket)
-      this.#unverified.delete(socket)
-    })
   }
 
   /** Returns undefined if the introduction is malformed, or is for another group. */

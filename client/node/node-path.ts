@@ -1,19 +1,14 @@
 // Negotiates one direct connection (a *path*) from a Node peer to another peer. A single offer and
 // answer describe both TCP and WebRTC, and transport-race.ts uses the first of them to open.
 //
-//   The offerer    `makeOffer`, then `acceptAnswer`, which starts TCP and a little later WebRTC.
-//   The answerer   `acceptOffer`, which sends the answer and starts TCP. WebRTC starts when the
-//                  offerer's candidates arrive in `addCandidates`.
+//   The offerer    sends its offer. The answer starts TCP, and a little later WebRTC.
+//   The answerer   sends its answer and starts TCP. The offerer's first candidate starts WebRTC.
 //
-// The core's negotiation machine calls these methods, and learns the results from `#dispatch`. If
-// the two ends open different transports at the same moment, both close and the machine starts
-// over.
+// If the two ends open different transports at the same moment, both close and the core's
+// negotiation starts over.
 
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import type { PathChannel } from '../../protocol/core/link/machine.ts'
-import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
-import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
-import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/types.ts'
+import type { CarrierChannel } from '../../protocol/core/link/frames.ts'
 import { parseAbilities } from '../../protocol/node/addresses.ts'
 import {
   type Abilities,
@@ -21,8 +16,8 @@ import {
   transportsBetween,
 } from '../../protocol/node/transports.ts'
 import type { PeerId } from '../core/index.ts'
-import type { DirectPath, DirectPathHost, IceServers } from '../core/internals.ts'
-import { type RaceConnector, type Role, TransportRace } from './transport-race.ts'
+import type { DirectPath, DirectPathHost } from '../core/internals.ts'
+import { type RaceConnector, TransportRace } from './transport-race.ts'
 
 /**
  * How long TCP is tried alone before WebRTC starts too. This leaves time for one retransmitted SYN,
@@ -39,25 +34,19 @@ export interface PathConnector extends RaceConnector {
 }
 
 export class NodePath implements DirectPath {
-  /** The number by which the negotiation machine knows this connection. */
-  readonly #id: number
   /** The core's side of this path, which runs the negotiation machine and receives messages. */
   readonly #pathHost: DirectPathHost
   readonly #connector: PathConnector
-  readonly #servers: IceServers
   readonly #steps = new SerialQueue()
-  #state: 'new' | 'started' | 'closed' = 'new'
+  #isClosed = false
   /** Created shortly after the start, once we know what to put into our offer or answer. */
   #race: TransportRace | undefined
-  #ownSdp: string | undefined
-  #peerSdp: string | undefined
   #fallbackTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(id: number, servers: IceServers, pathHost: DirectPathHost, connector: PathConnector) {
-    this.#id = id
-    this.#servers = servers
+  constructor(pathHost: DirectPathHost, connector: PathConnector, offer: string | undefined) {
     this.#pathHost = pathHost
     this.#connector = connector
+    this.#enqueue(() => this.#start(offer))
   }
 
   get peer(): PeerId {
@@ -69,59 +58,10 @@ export class NodePath implements DirectPath {
     return this.#race?.winner?.transport
   }
 
-  get usesTurn(): boolean {
-    return this.#race?.winner?.usesTurn === true
-  }
-
-  /**
-   * None of these transports supports an ICE restart, so restarts are ignored. If the connection
-   * stays silent, the negotiation machine replaces it with a new one. That machine numbers its
-   * offers, and `round` lets it match each with its answer.
-   */
-  makeOffer(round: number, restart: boolean): void {
-    if (restart) {
-      return
-    }
-
-    // We do not know yet what the peer supports, so we offer everything that we support.
-    const { abilities } = this.#connector
-    const transports = transportsBetween(abilities, abilities)
-    this.#start('offerer', transports, (race) => this.#sendDescription(race, 'offer', round))
-  }
-
-  /**
-   * A second offer is a browser's ICE restart. We abandon the path, so that it is replaced by a new
-   * connection.
-   */
-  acceptOffer(round: number, sdp: string): void {
-    if (this.#state !== 'new') {
-      return this.giveUp()
-    }
-
-    this.#peerSdp = sdp
-    this.#start('answerer', this.#transportsInCommon(sdp), (race) => {
-      // The core may call off an attempt that is unlikely to get through the two NATs.
-      const isCalledOff = this.#pathHost.tryToSkip()
-      if (isCalledOff) {
-        return
-      }
-
-      race.applyWebRtcOffer(sdp)
-      this.#sendDescription(race, 'answer', round)
-      race.startTcp(sdp)
-    })
-  }
-
   /** Tries TCP if both peers have it. After its head start, we turn to WebRTC or give up. */
   acceptAnswer(sdp: string): void {
     this.#enqueue(() => {
-      const isAlreadyAnswered = this.#peerSdp !== undefined
-      if (isAlreadyAnswered) {
-        return
-      }
-
-      this.#peerSdp = sdp
-      const transports = this.#transportsInCommon(sdp)
+      const transports = transportsBetween(this.#connector.abilities, parseAbilities(sdp))
       const hasWebRtc = transports.includes('webrtc')
       const fallBack = () =>
         hasWebRtc ? this.#race?.applyWebRtcAnswer(sdp) : this.#giveUpUnlessOpen()
@@ -136,111 +76,78 @@ export class NodePath implements DirectPath {
     })
   }
 
-  addCandidates(candidates: readonly string[]): void {
-    this.#enqueue(() => this.#race?.addCandidates(candidates))
+  addCandidate(candidate: string): void {
+    this.#enqueue(() => this.#race?.addCandidate(candidate))
   }
 
-  /**
-   * Returns what identifies both ends: the DTLS fingerprints for WebRTC, or two random tokens for
-   * TCP.
-   */
-  readEnds(): Ends | undefined {
-    if (this.transport !== 'webrtc') {
-      return this.#race?.tcpEnds
-    }
-
-    const ours = parseFingerprint(this.#ownSdp ?? '')
-    const theirs = parseFingerprint(this.#peerSdp ?? '')
-    return ours && theirs && { ours, theirs }
-  }
-
-  send(channel: PathChannel, bytes: Uint8Array): void {
+  send(channel: CarrierChannel, bytes: Uint8Array): void {
     this.#race?.send(channel, bytes)
   }
 
-  /** Tells the negotiation machine that the path has ended. The machine then calls `close`. */
-  giveUp(): void {
-    this.#dispatch({ kind: 'channelsClosed', connection: this.#id })
-  }
-
   close(): void {
-    this.#state = 'closed'
+    this.#isClosed = true
     this.#connector.forgetPath(this)
     clearTimeout(this.#fallbackTimer)
     this.#race?.close()
   }
 
-  #transportsInCommon(peerSdp: string): readonly Transport[] {
-    return transportsBetween(this.#connector.abilities, parseAbilities(peerSdp))
-  }
+  /** Prepares the transports, and sends our offer or answer. */
+  async #start(offer: string | undefined): Promise<void> {
+    const pathHost = this.#pathHost
+    const connector = this.#connector
 
-  /** Prepares the transports, and then calls `onReady`. */
-  #start(role: Role, transports: readonly Transport[], onReady: (race: TransportRace) => void) {
-    if (this.#state === 'closed') {
+    // The offerer does not know yet what the peer supports, so it offers everything that it has.
+    const peerAbilities = offer === undefined ? connector.abilities : parseAbilities(offer)
+    const transports = transportsBetween(connector.abilities, peerAbilities)
+
+    const [iceServers] = await Promise.all([
+      transports.includes('webrtc') ? pathHost.getIceServers() : [],
+      transports.includes('tcp') ? connector.publicIp.refresh() : undefined,
+    ])
+    if (this.#isClosed) {
       return
     }
 
-    this.#state = 'started'
+    const role = offer === undefined ? 'offerer' : 'answerer'
+    const onOpen = () => this.#onOpen()
+    const race = new TransportRace({ role, transports, connector, iceServers, pathHost, onOpen })
+    this.#race = race
 
-    // The description needs our public address for TCP, and the ICE servers for WebRTC.
-    this.#enqueue(() =>
-      Promise.all([
-        transports.includes('tcp') ? this.#connector.publicIp.refresh() : undefined,
-        transports.includes('webrtc') ? this.#servers.ready('link') : undefined,
-      ]),
-    )
+    if (offer === undefined) {
+      return pathHost.sendDescription(race.createDescription('offer'))
+    }
 
-    this.#enqueue(() => {
-      this.#race = new TransportRace({
-        role,
-        transports,
-        connector: this.#connector,
-        servers: this.#servers,
-        pathHost: this.#pathHost,
-        onCandidate: (candidate) =>
-          this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
-        onOpen: () => this.#onOpen(),
-        onClose: () => this.giveUp(),
-      })
-
-      onReady(this.#race)
-    })
-  }
-
-  #sendDescription(race: TransportRace, type: 'offer' | 'answer', round: number): void {
-    const sdp = race.createDescription(type)
-    this.#ownSdp = sdp
-    this.#dispatch({ kind: 'localDescription', connection: this.#id, type, round, sdp })
+    race.applyWebRtcOffer(offer)
+    pathHost.sendDescription(race.createDescription('answer'))
+    race.startTcp(offer)
   }
 
   #giveUpUnlessOpen(): void {
     if (this.#race?.winner === undefined) {
-      this.giveUp()
+      this.#pathHost.report('lost')
     }
   }
 
   #onOpen(): void {
     clearTimeout(this.#fallbackTimer)
-    this.#dispatch({ kind: 'channelsOpen', connection: this.#id })
+    this.#pathHost.report('opened')
+
+    if (this.#race?.winner?.usesTurn) {
+      this.#pathHost.report('turn')
+    }
   }
 
   /** Runs the steps of a negotiation one at a time. If one throws, the path is broken. */
   #enqueue(step: () => unknown): void {
     void this.#steps.run(async () => {
       try {
-        if (this.#state !== 'closed') {
+        if (!this.#isClosed) {
           await step()
         }
       } catch (error) {
         this.#connector.host.report.failure('negotiating a direct path')(error)
-        this.#dispatch({ kind: 'platformFailed', connection: this.#id })
+        this.#pathHost.report('unsupported')
       }
     })
-  }
-
-  #dispatch(input: NegotiationInput): void {
-    if (this.#state !== 'closed') {
-      this.#pathHost.dispatch(input)
-    }
   }
 }

@@ -4,7 +4,7 @@
 
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
-import type { PathChannel } from '../../protocol/core/link/machine.ts'
+import type { CarrierChannel } from '../../protocol/core/link/frames.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 import { DATA_CHANNELS } from '../core/internals.ts'
 import { PeerCandidates } from './peer-candidates.ts'
@@ -14,7 +14,7 @@ export type RtcLibrary = typeof PeerConnection
 export interface RtcListener {
   onCandidate(candidate: string): void
   onOpen(): void
-  onMessage(channel: PathChannel, bytes: Uint8Array): void
+  onMessage(bytes: Uint8Array): void
   onClose(): void
   /** The library has refused a peer's candidate, or a message on an open channel. */
   onError(error: unknown): void
@@ -47,7 +47,7 @@ export async function loadRtcLibrary(
 export class RtcConnection {
   readonly #pc: PeerConnection
   readonly #listener: RtcListener
-  readonly #channels = new Map<PathChannel, DataChannel>()
+  readonly #channels = new Map<CarrierChannel, DataChannel>()
   /**
    * Candidates in both directions are held until the remote description is set. If the offerer sent
    * its candidates earlier, DTLS could start before the offerer knows the peer's fingerprint.
@@ -81,7 +81,7 @@ export class RtcConnection {
       this.#fail()
     })
 
-    for (const name of Object.keys(DATA_CHANNELS) as PathChannel[]) {
+    for (const name of Object.keys(DATA_CHANNELS) as CarrierChannel[]) {
       this.#addChannel(name)
     }
   }
@@ -122,17 +122,15 @@ export class RtcConnection {
     this.#sendCandidates()
   }
 
-  /** Adds the peer's usable candidates. They are held until the remote description is set. */
-  addCandidates(candidates: readonly string[]): void {
-    for (const candidate of candidates) {
-      const isAdmitted = this.#peerCandidates.tryAdmit(candidate)
-      if (isAdmitted && this.#remoteDescription !== undefined) {
-        this.#applyCandidate(candidate, this.#remoteDescription.mid)
-      }
+  /** Adds a candidate of the peer if it is usable. It is held until the remote description is set. */
+  addCandidate(candidate: string): void {
+    const isAdmitted = this.#peerCandidates.tryAdmit(candidate)
+    if (isAdmitted && this.#remoteDescription !== undefined) {
+      this.#applyCandidate(candidate, this.#remoteDescription.mid)
     }
   }
 
-  send(name: PathChannel, bytes: Uint8Array): void {
+  send(name: CarrierChannel, bytes: Uint8Array): void {
     const channel = this.#channels.get(name)
     if (this.#state !== 'open' || channel === undefined) {
       return
@@ -170,7 +168,7 @@ export class RtcConnection {
     this.#pc.close()
   }
 
-  #addChannel(name: PathChannel): void {
+  #addChannel(name: CarrierChannel): void {
     const { ordered, ...init } = DATA_CHANNELS[name]
     const channel = this.#pc.createDataChannel(name, { ...init, unordered: !ordered })
     this.#channels.set(name, channel)
@@ -180,7 +178,6 @@ export class RtcConnection {
       this.#checkOpen() // A message can arrive before another channel's `open` event.
       if (this.#state === 'open' && Buffer.isBuffer(message)) {
         this.#listener.onMessage(
-          name,
           new Uint8Array(message.buffer, message.byteOffset, message.length),
         )
       }

@@ -1,11 +1,15 @@
 // Runs links to other Node peers over the TCP sockets on which they have introduced themselves
-// (introductions.ts). Such a socket takes the place of a room at the edge: it carries the link's
-// encrypted traffic (`relay` frames), and the offers for a direct connection (`signal` frames).
-// The core calls a route that a feature provides in this way a *circuit*.
+// (introductions.ts). Such a socket takes the place of a room at the edge, and relays the link's
+// frames. The core calls a relay that a feature provides a *circuit*.
+//
+// Anyone can claim an endpoint's id. So every socket with that claim becomes a circuit, until one is
+// *proven* by a frame that only the endpoint can have made. The link then answers on that one, and
+// further sockets are refused. An impostor can therefore neither keep the real peer out, nor take
+// its place.
 
 import type { Address } from '../../protocol/node/addresses.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import { getLinks } from '../core/internals.ts'
+import { type CircuitEnd, getLinks } from '../core/internals.ts'
 import type { FrameSocket } from './frame-socket.ts'
 
 /** What circuits need from the client's connector (connector.ts). */
@@ -16,106 +20,67 @@ export interface CircuitConnector {
   forgetAddress(endpoint: Endpoint): void
 }
 
-type SocketOrigin =
-  | { readonly kind: 'incoming' }
-  | { readonly kind: 'outgoing'; readonly address: Address }
-
 interface SocketCircuit {
-  readonly socket: FrameSocket
-  readonly origin: SocketOrigin
-  /** Closes the socket and ends its link. */
-  end(): void
+  readonly endpoint: Endpoint
+  readonly end: CircuitEnd
 }
 
 export class SocketCircuits {
   readonly #connector: CircuitConnector
-  /** Returns true once an endpoint has proved that it belongs to our group. */
-  readonly #isVerified: (endpoint: Endpoint) => boolean
-  /** By the connection id of the other end. */
-  readonly #circuits = new Map<string, SocketCircuit>()
+  readonly #circuits = new Map<FrameSocket, SocketCircuit>()
 
-  constructor(connector: CircuitConnector, isVerified: (endpoint: Endpoint) => boolean) {
+  constructor(connector: CircuitConnector) {
     this.#connector = connector
-    this.#isVerified = isVerified
   }
 
-  findSocket({ connectionId }: Endpoint): FrameSocket | undefined {
-    return this.#circuits.get(connectionId)?.socket
-  }
-
-  /** Takes over the socket and its handlers, and either runs the link over it or closes it. */
-  attach(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
-    const existing = this.#circuits.get(endpoint.connectionId)
-    if (existing !== undefined && this.#shouldReplace(existing, endpoint, origin)) {
-      existing.end()
-    }
-
-    this.#openCircuit(socket, endpoint, origin)
+  /** Returns the endpoint that has proved to be at the other end of the socket, if any. */
+  findProvenEndpoint(socket: FrameSocket): Endpoint | undefined {
+    const circuit = this.#circuits.get(socket)
+    return circuit?.end.isProven ? circuit.endpoint : undefined
   }
 
   /**
-   * If two peers dial each other at the same time, both keep the socket that was dialled by the
-   * peer with the lower connection id.
+   * Takes over the socket and its handlers, and either runs the link over it or closes it.
+   * `dialled` is its address, if it is we who have dialled.
    */
-  #shouldReplace(existing: SocketCircuit, endpoint: Endpoint, origin: SocketOrigin): boolean {
-    // Anyone can claim an id on a new socket, so that must not end the link to a verified peer.
-    if (this.#isVerified(endpoint)) {
-      return false
-    }
+  attach(socket: FrameSocket, endpoint: Endpoint, dialled?: Address): void {
+    const links = getLinks(this.#connector.host)
+    const rivals = this.#circuitsTo(endpoint)
 
-    const isOurIdLower = this.#connector.host.self.connectionId < endpoint.connectionId
-    const preferred = isOurIdLower ? 'outgoing' : 'incoming'
-    return origin.kind === preferred && existing.origin.kind !== preferred
-  }
-
-  /** Connects the socket's frames to the link. When the socket closes, the link ends too. */
-  #openCircuit(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
-    const { host } = this.#connector
-    const { connectionId } = endpoint
-
-    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
-    // until the link's handshake has made the endpoint reachable.
-    const mayPass = (kind: string) =>
-      kind === 'relay' || getLinks(host).find(endpoint)?.isReachable === true
-
-    const circuit = getLinks(host).openCircuit(endpoint, (kind, bytes) => {
-      if (mayPass(kind)) {
-        socket.send(kind, bytes)
-      }
+    const end = links.openCircuit(endpoint, (frame) => socket.send('control', frame), {
+      isCutOff: rivals.length > 0 && !rivals.some((rival) => rival.end.isProven),
+      source: socket.tcp.remoteAddress ?? '',
     })
 
-    // The endpoint is blocked, or is already reachable, for example over a socket that we kept.
-    if (circuit === undefined) {
-      socket.close()
-      return
+    // The endpoint is blocked, or can already be reached.
+    if (end === undefined) {
+      return socket.close()
     }
 
-    const end = () => {
-      // This socket has already ended, and another one may carry the link by now.
-      if (this.#circuits.get(connectionId)?.socket !== socket) {
-        return
-      }
-
-      this.#circuits.delete(connectionId)
-      this.#connector.forgetAddress(endpoint)
-      socket.close()
-      circuit.close()
-      getLinks(host).close(endpoint)
-    }
-
-    this.#circuits.set(connectionId, { socket, origin, end })
-    if (origin.kind === 'outgoing') {
-      this.#connector.rememberAddress(endpoint, origin.address)
+    this.#circuits.set(socket, { endpoint, end })
+    if (dialled !== undefined) {
+      this.#connector.rememberAddress(endpoint, dialled)
     }
 
     socket.raiseFrameSizeLimit()
-    socket.onClose = end
-    socket.onFrame = (kind, bytes) => {
-      if (kind !== 'relay' && kind !== 'signal') {
-        end()
-      } else if (mayPass(kind)) {
-        circuit.receive(kind, bytes)
+    socket.onFrame = (kind, frame) => (kind === 'control' ? end.receive(frame) : socket.close())
+    socket.onClose = () => {
+      this.#circuits.delete(socket)
+      end.close()
+
+      if (this.#circuitsTo(endpoint).length === 0) {
+        this.#connector.forgetAddress(endpoint)
+
+        if (!links.find(endpoint)?.isReachable) {
+          links.close(endpoint)
+        }
       }
     }
+  }
+
+  #circuitsTo({ id, connectionId }: Endpoint): SocketCircuit[] {
+    return [...this.#circuits.values()].filter(
+      ({ endpoint }) => endpoint.id === id && endpoint.connectionId === connectionId,
+    )
   }
 }

@@ -7,6 +7,7 @@
 // 3. The offerer sends `chosen` on the first socket on which it gets a hello. Both keep that one.
 //
 // Both frames carry the hash of the receiver's token, which shows that they belong to this attempt.
+// The tokens travel over the encrypted link, so a stranger's socket is never chosen.
 //
 // In step 2, the peers also *punch*, which is TCP's simultaneous open: both dial each other at once
 // from ports that they have announced, so that each NAT takes the incoming packets for a reply.
@@ -14,7 +15,6 @@
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
 import type { Address, TcpDescription } from '../../protocol/node/addresses.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
@@ -67,18 +67,6 @@ export class TcpAttempt {
       hashToken(this.ownDescription),
       (socket, tokenHash) => this.#onIncomingSocket(socket, tokenHash),
     )
-  }
-
-  /** The two tokens, which identify the ends of the connection. Undefined until `start`. */
-  get ends(): Ends | undefined {
-    if (this.#peerDescription === undefined) {
-      return undefined
-    }
-
-    return {
-      ours: Buffer.from(this.ownDescription.token, 'hex'),
-      theirs: Buffer.from(this.#peerDescription.token, 'hex'),
-    }
   }
 
   /** Starts dialling. `knownAddress` is an address at which we have already reached this peer. */

@@ -1,13 +1,13 @@
 // Tries TCP (tcp-attempt.ts) and WebRTC (rtc-connection.ts) towards one peer, and keeps whichever
 // opens first. node-path.ts exchanges the offer and the answer, and decides when each one starts.
 
-import type { PathChannel } from '../../protocol/core/link/machine.ts'
-import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
+import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
+import type { CarrierChannel } from '../../protocol/core/link/frames.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import { type Address, parseTcpDescription, tcpLine } from '../../protocol/node/addresses.ts'
 import type { Transport } from '../../protocol/node/transports.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import type { DirectPathHost, IceServers } from '../core/internals.ts'
+import type { DirectPathHost } from '../core/internals.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { NatProbe } from './nat-probe.ts'
@@ -36,14 +36,10 @@ interface RaceOptions {
   /** The transports to try. */
   readonly transports: readonly Transport[]
   readonly connector: RaceConnector
-  readonly servers: IceServers
+  readonly iceServers: readonly IceServer[]
   /** The core's side of the path, which knows the peer and receives its messages. */
   readonly pathHost: DirectPathHost
-  /** Called with each of our ICE candidates, which must be sent to the peer. */
-  onCandidate(candidate: string): void
   onOpen(): void
-  /** Called when WebRTC has failed, or the winner has closed. */
-  onClose(): void
 }
 
 /** The connection that has opened first. */
@@ -86,10 +82,6 @@ export class TransportRace {
     return this.#winner
   }
 
-  get tcpEnds(): Ends | undefined {
-    return this.#tcp?.ends
-  }
-
   /** Returns our offer or answer: the SDP for WebRTC, followed by one line for TCP. */
   createDescription(type: 'offer' | 'answer'): string {
     const webrtcPart = this.#rtc?.createLocalDescription(type) ?? ''
@@ -118,16 +110,16 @@ export class TransportRace {
     }
   }
 
-  /** The peer's first candidates start the answerer's connectivity checks. */
-  async addCandidates(candidates: readonly string[]): Promise<void> {
+  /** The peer's first candidate starts the answerer's connectivity checks. */
+  async addCandidate(candidate: string): Promise<void> {
     if (this.#options.role === 'answerer') {
       await this.#predictPorts()
     }
 
-    this.#rtc?.addCandidates(candidates)
+    this.#rtc?.addCandidate(candidate)
   }
 
-  send(channel: PathChannel, bytes: Uint8Array): void {
+  send(channel: CarrierChannel, bytes: Uint8Array): void {
     this.#winner?.connection.send(channel, bytes)
   }
 
@@ -143,7 +135,7 @@ export class TransportRace {
    * before our connectivity checks open those ports.
    */
   async #predictPorts(): Promise<void> {
-    const { role, connector, servers, onCandidate } = this.#options
+    const { role, connector, iceServers, pathHost } = this.#options
     const isTryingWebRtc = this.#rtc !== undefined && this.#winner === undefined
     if (this.#hasPredictedPorts || !isTryingWebRtc || connector.options.portPrediction === false) {
       return
@@ -152,19 +144,19 @@ export class TransportRace {
     this.#hasPredictedPorts = true
 
     const isOfferer = role === 'offerer'
-    const candidates = await connector.natProbe.predict(stunUrls(servers.forLinks()), isOfferer)
+    const candidates = await connector.natProbe.predict(stunUrls(iceServers), isOfferer)
     for (const candidate of candidates) {
-      onCandidate(candidate)
+      pathHost.sendCandidate(candidate)
     }
   }
 
   #onTcpOpen(socket: FrameSocket, transport: Transport): void {
-    const { pathHost, onOpen, onClose } = this.#options
+    const { pathHost, onOpen } = this.#options
 
-    socket.onClose = onClose
+    socket.onClose = () => pathHost.report('lost')
     socket.onFrame = (kind, bytes) => {
       if (kind === 'control' || kind === 'bulk' || kind === 'datagram') {
-        pathHost.onMessage(kind, bytes)
+        pathHost.onMessage(bytes)
       } else {
         socket.close()
       }
@@ -176,18 +168,17 @@ export class TransportRace {
   }
 
   #createRtc(library: RtcLibrary): RtcConnection {
-    const { connector, servers, pathHost, onCandidate, onOpen, onClose } = this.#options
+    const { connector, iceServers, pathHost, onOpen } = this.#options
 
-    const iceServers = servers.forLinks(pathHost.getTurnServer())
     const rtc: RtcConnection = new RtcConnection(library, iceServers, {
-      onCandidate,
+      onCandidate: pathHost.sendCandidate,
       onOpen: () => {
         this.#tcp?.close()
         this.#winner = { transport: 'webrtc', connection: rtc, usesTurn: rtc.usesTurn }
         onOpen()
       },
-      onMessage: (channel, bytes) => pathHost.onMessage(channel, bytes),
-      onClose,
+      onMessage: pathHost.onMessage,
+      onClose: () => pathHost.report('lost'),
       onError: connector.host.report.failure('using WebRTC'),
     })
 

@@ -168,14 +168,12 @@ const frameCodec = t.union({
     routes: routesCodec,
     region: t.optional(t.oneOf(...REGIONS)),
   },
-  /** A WebRTC signal, which one end of a circuit sends to the other over their link. */
-  signal: { bytes: t.rest },
 })
 
 export type Coordinate = t.Infer<typeof coordinateCodec>
 export type Placement = t.Infer<typeof placementCodec>
 export type RelayOffer = Extract<Frame, { kind: 'relayOffer' }>
-export type RelayFrame = CircuitFrame | RelayOffer | Extract<Frame, { kind: 'signal' }>
+export type RelayFrame = CircuitFrame | RelayOffer
 export type CircuitRequestKind = Exclude<CircuitFrame['content'], 'record' | 'closed'>
 export type TopologyMessage = t.Infer<typeof topologyMessageCodec>
 export type Frame = t.Infer<typeof frameCodec>

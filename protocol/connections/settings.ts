@@ -7,8 +7,7 @@
 // A peer *forwards* whatever it passes on for others. *Relaying* is one case of that: it carries
 // the whole link between two peers that have no other path to each other.
 
-import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../core/link/limits.ts'
-import { PATH_PING_MS } from '../core/link/limits.ts'
+import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS, PATH_PING_MS } from '../core/link/limits.ts'
 
 /** The settings that have a fixed set of values. The first one is the default. */
 export const CHOICES = {

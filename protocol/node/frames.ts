@@ -12,8 +12,6 @@ const KINDS = [
   'hello',
   'chosen',
   'introduction',
-  'relay',
-  'signal',
 ] as const
 export type TcpFrameKind = (typeof KINDS)[number]
 

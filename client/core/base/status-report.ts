@@ -3,7 +3,7 @@
 
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
-import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/types.ts'
+import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
 import type { LinkVia, PeerId } from './endpoint.ts'
@@ -55,8 +55,8 @@ export interface RoomStatus {
  */
 export interface TurnStatus {
   /**
-   * `idle`: no connection currently needs credentials. `failed`: the last request failed and will
-   * be retried.
+   * `idle`: no connection currently needs credentials. `failed`: the last request failed, and the
+   * next connection will try again.
    */
   readonly state: 'idle' | 'requesting' | 'valid' | 'failed'
   readonly expiresInMs: number | undefined

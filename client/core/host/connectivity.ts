@@ -16,19 +16,27 @@ export interface Connectivity {
 }
 
 export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Connectivity => {
-  const { parts, links } = getClient(host.waypost)
+  const client = getClient(host.waypost)
+  const { parts, links } = client
 
-  // `links.direct` manages the WebRTC connections. It is undefined until its code has loaded.
   return {
     get canConnect() {
       return parts.directDisabledReason === undefined
     },
     get hasTraversableNat() {
-      return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
+      const nat = client.features?.extensions.probes?.nat
+      return nat !== 'symmetric' && nat !== 'udp-blocked'
     },
-    rtcConfiguration: () => links.ensureDirect().rtcConfiguration(),
+    async rtcConfiguration() {
+      const { servers } = links.ensureDirect()
+      await servers.ready('call')
+
+      // A client that allows no direct connections can still make calls, but only through TURN.
+      const iceTransportPolicy = parts.directDisabledReason === undefined ? 'all' : 'relay'
+      return { iceServers: [...servers.forCalls], iceTransportPolicy }
+    },
     get usesEdgeTurn() {
-      return links.direct?.turn !== undefined
+      return links.direct?.servers.status !== undefined
     },
   }
 })

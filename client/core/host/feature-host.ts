@@ -126,7 +126,7 @@ export interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'sha
    * Large rooms, and rooms that are hidden from the application, do not link their members in
    * advance. Pass true to reach such a member anyway, by first setting up a link through the room.
    */
-  readonly mayHandshake?: boolean
+  readonly waitsForKeys?: boolean
   /** If true, `onAbsent` reports a peer that lacks the feature. Only for reliable messages. */
   readonly wantsAbsenceNotice?: boolean
 }

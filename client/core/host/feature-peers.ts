@@ -88,9 +88,9 @@ export class PeerDispatcher {
     bytes: Uint8Array,
     options: PeerSendOptions = {},
   ): Promise<void> {
-    const { reliable = true, mayHandshake = false, wantsAbsenceNotice, ...linkOptions } = options
+    const { reliable = true, waitsForKeys = false, wantsAbsenceNotice, ...linkOptions } = options
     const link = findRecipientLink(this.#client.links, to, feature)
-    if (link === undefined || !canSend(link, mayHandshake)) {
+    if (link === undefined || !canSend(link, waitsForKeys)) {
       throw unreachableError(to)
     }
 
@@ -210,8 +210,8 @@ function isUsableByFeatures({ isReachable, isClosed, isVisible, via }: PeerLink)
 }
 
 /** A link has a route (`via`) as soon as a room can relay it, but is reachable only with keys. */
-function canSend(link: PeerLink, mayHandshake: boolean): boolean {
-  return link.isReachable || (mayHandshake && link.via !== undefined)
+function canSend(link: PeerLink, waitsForKeys: boolean): boolean {
+  return link.isReachable || (waitsForKeys && link.via !== undefined)
 }
 
 /** The label under which a feature's streams are opened and received. */

@@ -34,15 +34,23 @@ export interface LinkControl {
   close(endpoint: Endpoint): void
   /**
    * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is
-   * blocked, or can already be reached in another way. Pass `isCutOff` if you have established that
-   * the link's other paths do not work. The circuit calls `forward` with the bytes that you are to
-   * carry to the forwarder.
+   * blocked, or can already be reached in another way. The circuit calls `forward` with the frames
+   * that you are to carry to the forwarder.
    */
-  openCircuit(endpoint: Endpoint, forward: Forward, isCutOff?: boolean): CircuitEnd | undefined
+  openCircuit(endpoint: Endpoint, forward: Forward, options?: CircuitOptions): CircuitEnd | undefined
+}
+
+interface CircuitOptions {
+  /** Pass true if the link's other relays do not work, or may not lead to the endpoint. */
+  readonly isCutOff?: boolean
+  /** Names whoever hands us the frames, such as an IP address, if that may be an impostor. */
+  readonly source?: string
 }
 
 /** Our end of a circuit. */
 export interface CircuitEnd {
+  /** True once a new frame that only the endpoint can have made has arrived through it. */
+  readonly isProven: boolean
   /** Call this with the bytes that the other end has passed to its `forward`. */
   receive(frame: Uint8Array): void
   /** Call this once the other end has answered, with a callback for when the circuit stalls. */
@@ -98,12 +106,12 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
         links.end(link)
       }
     },
-    openCircuit: (endpoint, forward, isCutOff = false) => {
+    openCircuit: (endpoint, forward, { isCutOff = false, source } = {}) => {
       if (!mayOpenCircuit(client, endpoint, isCutOff)) {
         return undefined
       }
 
-      return new Circuit(endpoint, forward, links)
+      return new Circuit(endpoint, forward, links, source)
     },
   }
 })

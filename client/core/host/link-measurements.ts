@@ -36,8 +36,7 @@ const LINK_FAILURE_CODES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
 export function ensureMeter(link: PeerLink, client: WaypostClient): void {
-  const hasMeter = link.quality !== undefined
-  if (hasMeter) {
+  if (link.meter !== undefined) {
     return
   }
 
@@ -60,9 +59,9 @@ export function ensureMeter(link: PeerLink, client: WaypostClient): void {
   }
 }
 
-/** Jitter and loss are measured only on a direct connection. */
+/** Jitter and loss are measured only on a direct connection, by the feature `connections`. */
 export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
-  const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
+  const { jitterMs, loss } = link?.via === 'direct' ? link.quality : {}
   const { bandwidthKbps, reliability } = link?.quality ?? {}
   return { jitterMs, loss, bandwidthKbps, reliability }
 }

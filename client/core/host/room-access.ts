@@ -72,7 +72,7 @@ export interface ApplicationRoom extends RoomAccess {
  * @example
  * const access = getApplicationRoom(room, 'openPoll')
  * const { peers } = getFeatureHost(access.waypost, 'poll')
- * const ask = () => access.members.map((to) => peers.send(to, question, { mayHandshake: true }))
+ * const ask = () => access.members.map((to) => peers.send(to, question, { waitsForKeys: true }))
  */
 export function getApplicationRoom(
   room: Pick<Room, 'name' | 'state' | 'signal'>,

@@ -15,7 +15,9 @@ export class Circuit implements Relay {
   readonly via = 'relay'
   readonly member
   readonly send: Forward
+  readonly source: string | undefined
   isConfirmedCircuit = false
+  isProven = false
 
   /**
    * Two full fragments. The third peer queues what it cannot forward yet, so waiting for
@@ -28,11 +30,12 @@ export class Circuit implements Relay {
   readonly #link: PeerLink
   #onStall: (() => void) | undefined
 
-  constructor({ id, connectionId }: Endpoint, forward: Forward, links: Links) {
+  constructor({ id, connectionId }: Endpoint, forward: Forward, links: Links, source?: string) {
     // The member has no `access`, because only a room can state an endpoint's rights.
     const session = fromBase64url(connectionId) as Uint8Array
     this.member = { id, connectionId, peer: parsePeerId(id), session }
     this.send = (frame) => forward(frame)
+    this.source = source
 
     this.#links = links
     this.#link = links.arrived(this, this)
@@ -40,6 +43,10 @@ export class Circuit implements Relay {
 
   isUp(): boolean {
     return true
+  }
+
+  onUsed(): void {
+    this.isProven = true
   }
 
   /** Handles a frame that the other end has forwarded. */

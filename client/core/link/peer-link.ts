@@ -32,7 +32,6 @@ import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
-import type { ConnectableLink } from '../webrtc/direct-connections.ts'
 import type { Negotiation } from '../webrtc/negotiation.ts'
 import { rejectionError, revokedError, sendAbortedError } from './errors.ts'
 import { createHandling, type Handling, UNACKNOWLEDGED } from './handling.ts'
@@ -87,7 +86,8 @@ export interface LinkOwner {
   readonly directDisabledReason: DeclineReason | undefined
   negotiate(link: PeerLink): Negotiation
   isHeld(link: PeerLink): boolean
-  admitsKeys(peer: PeerId): boolean
+  /** `source` is the endpoint's peer id, or the `source` of the carrier. */
+  admitsKeys(source: string): boolean
   onFailure(error: unknown): void
 }
 
@@ -113,7 +113,7 @@ interface Meter {
   read(): LinkQuality
 }
 
-export class PeerLink implements Endpoint, ConnectableLink {
+export class PeerLink implements Endpoint {
   readonly id: PeerId
   readonly connectionId: string
   readonly received: Received
@@ -155,12 +155,16 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.received = received
     this.#owner = owner
 
-    const isHeld = () => owner.isHeld(this)
-    this.#machine = new LinkMachine({ settings: owner.settings, received, isHeld })
+    this.#machine = new LinkMachine({
+      settings: owner.settings,
+      received,
+      isHeld: () => owner.isHeld(this),
+      observe: (direct) => this.negotiation?.observer?.observeLink(direct),
+    })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
 
     this.#secure = new SecureCarriers(new PairKeys(owner.ownKeys, endpoint), {
-      admitsKeys: () => !this.isClosed && owner.admitsKeys(this.id),
+      admitsKeys: ({ source }) => !this.isClosed && owner.admitsKeys(source ?? this.id),
       onPacket: (bytes, via) => {
         owner.counts.receivedBytes += bytes.length
         if (!this.isClosed) {
@@ -169,6 +173,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       },
       // A relay may look fine from here and still not reach the endpoint, so we follow its choice.
       onCarrierUsed: (carrier) => {
+        carrier.onUsed?.()
         const relay = carrier === this.#relay ? undefined : this.#upRelays.find((r) => r === carrier)
         if (relay !== undefined) {
           this.#useRelay(relay, { mayHaveLost: false })
@@ -316,8 +321,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** Sets the carrier of a direct connection that has opened, or removes it. */
   setDirect(carrier: Carrier | undefined): void {
-    this.#direct = carrier
-    this.#dispatch({ kind: 'direct', isOpen: carrier !== undefined && !this.isClosed })
+    if (carrier !== this.#direct) {
+      this.#direct = carrier
+      this.#dispatch({ kind: 'direct', isOpen: carrier !== undefined && !this.isClosed })
+    }
   }
 
   receive(carrier: Carrier, frame: Uint8Array): void {
@@ -564,7 +571,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     const mayOffer = this.#owner.directDisabledReason === undefined && !this.#offerAlarm
-    if (mayOffer && this.negotiation?.isIdle !== false) {
+    if (mayOffer && (this.negotiation?.state ?? 'idle') === 'idle') {
       this.#ensureNegotiation()?.dispatch({ kind: 'connect' })
     }
   }
@@ -626,8 +633,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#machine.queueDepth(priority)
   }
 
-  get quality(): LinkQuality | undefined {
-    return this.meter?.read()
+  get quality(): LinkQuality {
+    return { ...this.meter?.read(), ...this.#machine.observer?.quality }
   }
 
   get status(): Omit<LinkStatus, 'streams'> {

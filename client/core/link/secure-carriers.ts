@@ -26,6 +26,13 @@ const COMPLAINT_RATE = { perSecond: 1, burst: 1 }
 /** Anything that moves frames to one endpoint. It is not trusted, and may lose or reorder them. */
 export interface Carrier {
   readonly via: PathName
+  /**
+   * Names whoever hands us the frames, if that can be anyone. Its cards and keys then count against
+   * its own limit, so that it cannot use up that of the peer which it claims to be.
+   */
+  readonly source?: string | undefined
+  /** The endpoint has certainly just used this carrier. */
+  onUsed?(): void
   /** Takes ownership of the frame. */
   send(frame: Uint8Array, channel: CarrierChannel): void
   /** Announces a frame that is still being sealed, so that a batch of others can wait for it. */
@@ -34,7 +41,7 @@ export interface Carrier {
 
 export interface SecureListener {
   /** Returns false if the endpoint has sent too many cards and keys, which are costly to check. */
-  admitsKeys(): boolean
+  admitsKeys(carrier: Carrier): boolean
   onPacket(packet: Uint8Array, via: PathName): void
   /** The endpoint has certainly just used this carrier. */
   onCarrierUsed(carrier: Carrier): void
@@ -117,7 +124,7 @@ export class SecureCarriers {
 
   #receiveKeys(carrier: Carrier, frame: Exclude<LinkFrame, { kind: 'sealed' }>): Promise<void> {
     const receiving = this.#received.then(async () => {
-      if (!this.#listener.admitsKeys()) {
+      if (!this.#listener.admitsKeys(carrier)) {
         return this.#listener.dropped('rate-limited')
       }
 

@@ -1,13 +1,14 @@
-// The interface between a link's negotiation and the connections that it creates. Browsers use
-// WebRTC, and a feature can supply other transports.
-//
-// A *round* is one offer with its answer, and an ICE restart begins another.
+// The interfaces around a link's negotiation (negotiation.ts): the connections that it creates, and
+// the observer with which a feature steers it. Browsers connect by WebRTC, and a feature can supply
+// other transports.
 
+import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
-import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
+import type { LinkObserver } from '../../../protocol/core/link/machine.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { IceServers } from './ice-servers.ts'
+import type { Negotiation } from './negotiation.ts'
 
 /**
  * Both sides create these channels with the same ids, so they need no announcement. The ids are
@@ -22,72 +23,72 @@ export const DATA_CHANNELS = {
   datagram: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 } as const satisfies Record<CarrierChannel, RTCDataChannelInit>
 
-/**
- * One connection, from its offer until it is closed. Its methods perform the effects of the
- * negotiation machine.
- */
+/** Creates a client's direct connections. */
+export interface Connector {
+  /** How many of the application's peers it connects to. Further ones take the relay. */
+  readonly connectionsMax: number
+  /** Returns false if this client supports none of the transports in the offer. */
+  accepts(offer: string): boolean
+  /** Only Node peers supply this, since a browser detects its NAT with WebRTC. */
+  detectNat?(stunUrls: readonly string[]): Promise<NatType>
+  /** Does the work of a first connection ahead of time. */
+  prepare?(servers: IceServers, closed: AbortSignal | undefined): Promise<void>
+  /** The connection answers the offer if there is one, and otherwise makes its own. */
+  create(host: DirectPathHost, offer: string | undefined): DirectPath
+}
+
+/** One connection, from its offer until it is closed. */
 export interface DirectPath {
-  readonly usesTurn: boolean
-  makeOffer(round: number, restart: boolean): void
-  acceptOffer(round: number, sdp: string): void
   acceptAnswer(sdp: string): void
-  addCandidates(candidates: readonly string[]): void
-  /** Sends encrypted bytes to the peer, and takes ownership of them. */
-  send(channel: CarrierChannel, bytes: Uint8Array): void
-  /** Releases the connection. It reports nothing to its host afterwards. */
+  addCandidate(candidate: string): void
+  /** Takes ownership of the frame, and may drop it. */
+  send(channel: CarrierChannel, frame: Uint8Array): void
   close(): void
 }
 
-/** What a connection needs from the negotiation that has created it. */
+/** What a connection needs from its negotiation, which ignores it once it has been closed. */
 export interface DirectPathHost {
   readonly endpoint: Endpoint
-  /** Passes an input to the negotiation machine. */
-  dispatch(input: NegotiationInput): void
-  /** Returns the host name of the only TURN server to use, if the peers have chosen one. */
-  getTurnServer(): string | undefined
-  /**
-   * If the networks of the two peers are unlikely to allow a connection, ends the attempt and
-   * returns true. Call it before answering an offer, once the ICE servers are known.
-   */
-  tryToSkip(): boolean
-
+  /** Resolves to the ICE servers, with fresh TURN credentials if the connection may use those. */
+  getIceServers(): Promise<RTCIceServer[]>
+  /** Sends our offer or answer. */
+  sendDescription(sdp: string): void
+  /** Must follow the description. */
+  sendCandidate(candidate: string): void
   onMessage(frame: Uint8Array): void
-  /** Called when the connection turns out to use either peer's TURN server. */
-  onTurnUsed(): void
+  /**
+   * The connection has `opened`, goes through either peer's `turn` server, is `unstable`, is
+   * `lost`, or is `unsupported` because the platform has thrown an error.
+   */
+  report(event: 'opened' | 'turn' | 'unstable' | 'lost' | 'unsupported'): void
   /** Records an error of the platform for `status()`. It does not end the connection. */
   onFailure(error: unknown): void
 }
 
-/** The extension points through which features change how the client connects directly. */
-export interface DirectExtensions {
-  /**
-   * Replaces the browser's WebRTC. A feature must supply the connector before the client has any
-   * link.
-   */
-  readonly connector?: Connector
-  /**
-   * Once the client has this many direct connections, it declines further ones that only features
-   * need.
-   */
-  readonly featureLinksMax?: number
+/** Follows the negotiation of one link, and may steer it. */
+export interface NegotiationObserver {
+  /** The host of the only TURN server to use, if the peers have chosen one. */
+  readonly turnServer: string | undefined
+  /** Replaces the usual ICE servers, if it is defined. */
+  readonly iceServers: RTCIceServer[] | undefined
+  /** Called before a connection is created. Returns false if it has called the attempt off. */
+  beginAttempt(): boolean
+  onEvent(event: 'opened' | 'unreachable' | 'turn' | 'closed'): void
+  receiveProfile(json: string): void
+  /** Returns the observer of the link's traffic, for as long as the open connection lasts. */
+  observeLink(direct: DirectWatch): LinkObserver
 }
 
-/** Creates a client's direct paths. */
-export interface Connector {
-  /**
-   * Maximum number of direct connections to the application's peers. Further peers are reached
-   * through the relay.
-   */
-  readonly connectionsMax: number
-  /** Returns false if this client supports none of the transports in the offer. */
-  accepts(offer: string): boolean
-  /**
-   * Detects the type of NAT with these STUN servers. Only Node peers supply this, since a browser
-   * detects it with WebRTC.
-   */
-  detectNat?(stunUrls: readonly string[]): Promise<NatType>
-  /** Does the work of a first connection ahead of time. */
-  prepare?(servers: IceServers, closed: AbortSignal | undefined): Promise<void>
-  /** `id` is the number by which both peers, and the machine's inputs, refer to the connection. */
-  create(id: number, servers: IceServers, host: DirectPathHost): DirectPath
+/** The extension points through which features change how the client connects directly. */
+export interface DirectExtensions {
+  /** Replaces the browser's WebRTC. Supply it before the client has any link. */
+  readonly connector?: Connector
+  /** With this many direct connections, the client declines further ones that only features need. */
+  readonly featureLinksMax?: number
+  /** Measures the client's network, and the paths of its links. */
+  readonly probes?: {
+    readonly nat: NatType | undefined
+    observe(negotiation: Negotiation): NegotiationObserver
+    networkChanged(): void
+  }
 }

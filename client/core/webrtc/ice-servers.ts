@@ -1,49 +1,45 @@
-// The ICE servers of a client's direct connections. They come from the edge, unless the application
-// has its own. A state machine, `TurnRenewal`, decides when to request TURN credentials.
+// The ICE servers of a client. They come from the edge, unless the application has its own. TURN
+// credentials are requested when a new connection needs them, so an idle client requests none.
 //
-// The servers are needed for *links*, which carry messages between peers, and for audio and video
-// *calls*. Links use TURN only if its price is within the limit that the edge has set.
+// The servers are needed for links, and for audio and video *calls*. Links use TURN only if its
+// price is within the limit that the edge has set.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { NEVER } from '../../../protocol/core/base/units.ts'
 import {
   DEFAULT_PATH_INFO,
   type IceServer,
   type PathInfo,
   parseIceServers,
-  parseTurnServers,
-  type TurnServer,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { parseEdgeError } from '../../../protocol/core/edge/error-response.ts'
-import { TURN_AWAITED_MS } from '../../../protocol/core/edge/turn/limits.ts'
 import {
-  type RenewalEffect,
-  type RenewalInput,
-  TurnRenewal,
-} from '../../../protocol/core/edge/turn/renewal.ts'
+  TURN_AWAITED_MS,
+  TURN_RENEW_FRACTION,
+  TURN_REPLACE_FRACTION,
+  TURN_RETRY_MAX_MS,
+  TURN_RETRY_MS,
+} from '../../../protocol/core/edge/turn/limits.ts'
 import { leaseClockMs } from '../base/clock.ts'
-import { setLeaseAlarm } from '../base/lease-alarm.ts'
-import { MachineRunner } from '../base/machine-runner.ts'
-import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/status-report.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
-import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_REQUEST_TIMEOUT_MS = 10_000
 
-export interface IceSource {
+interface IceSource {
   readonly edges: Edges
   /** The application's servers. They replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
 }
 
-type Prices = Pick<PathInfo, 'turnCents' | 'centsMax'>
-
+/** Credentials also expire while the device sleeps, so their times are on the lease clock. */
 interface Credentials {
-  /** All ICE servers in the edge's answer. */
   readonly servers: readonly IceServer[]
-  /** The operator's own TURN servers, if any, among which two peers can choose. */
-  readonly turnServers: readonly TurnServer[]
+  /** The edge's unchecked list of the servers among which two peers can choose. */
+  readonly turnServers: unknown
+  readonly grantedAtMs: number
+  readonly lifetimeMs: number
 }
 
 /** Throws if the application's value is not a list of ICE servers. */
@@ -57,76 +53,58 @@ export function checkedIceServers(servers: unknown): readonly IceServer[] {
 }
 
 export class IceServers {
-  readonly #source: IceSource
-  /** One for each connection that needs valid credentials. */
-  readonly #renewalHandlers = new Set<() => void>()
-  readonly #renewal = new TurnRenewal({
-    hasTurn: () => this.#hasEdgeTurn,
-    random: () => Math.random(),
-  })
-  readonly #runner = new MachineRunner<RenewalInput, RenewalEffect>(
-    this.#renewal,
-    // The machine's only effect is to request credentials.
-    () => {
-      this.#pendingRequest = this.#renewCredentials()
-    },
-    // Credentials also expire while the device sleeps, so we need a clock that keeps running then.
-    { nowMs: leaseClockMs, setAlarm: setLeaseAlarm },
-  )
+  readonly edges: Edges
+
+  readonly #ownServers: readonly IceServer[] | undefined
   #credentials: Credentials | undefined
-  #pendingRequest: Promise<void> | undefined
-  #stopWatching: (() => void) | undefined
+  #request: Promise<void> | undefined
+  /** The earliest time for the next request. */
+  #requestAtMs = 0
+  #hasFailed = false
   #successes = 0
   #failures = 0
 
-  constructor(source: IceSource) {
-    this.#source = source
+  constructor({ edges, iceServers }: IceSource) {
+    this.edges = edges
+    this.#ownServers = iceServers
   }
 
-  /**
-   * The best servers that we have now: the application's own, or else the edge's with valid TURN
-   * credentials, or else only the edge's STUN servers.
-   */
-  get current(): readonly IceServer[] {
-    const { iceServers: ownServers } = this.#source
-    return ownServers ?? this.#validCredentials?.servers ?? this.#edgeInfo?.iceServers ?? []
+  /** The application's servers, or else the edge's with TURN, or else only its STUN servers. */
+  get forCalls(): RTCIceServer[] {
+    return (this.#ownServers ?? this.credentials?.servers ?? this.stun) as RTCIceServer[]
   }
 
-  /**
-   * Returns the ICE servers for a link. TURN servers are left out if their price exceeds the edge's
-   * limit. If the peers have chosen a TURN server, no other one is included.
-   */
-  forLinks(turnHost?: string): readonly IceServer[] {
-    const stun = this.#edgeInfo?.iceServers ?? []
-    if (this.#hasEdgeTurn && !this.#linksMayUseEdgeTurn) {
-      return stun
-    }
-
-    const chosen = this.turnServers.find(({ host }) => host === turnHost)
-    return chosen === undefined ? this.current : [...stun, chosen.server]
+  get forLinks(): RTCIceServer[] {
+    return this.#hasEdgeTurn && !this.hasTurnForLinks ? this.stun : this.forCalls
   }
 
-  /** True if links can fall back on TURN. We assume that the application's servers include it. */
+  /** The edge's STUN servers. */
+  get stun(): RTCIceServer[] {
+    return (this.edges.current.info?.iceServers ?? []) as RTCIceServer[]
+  }
+
   get hasTurnForLinks(): boolean {
-    return this.#hasOwnServers || this.#linksMayUseEdgeTurn
+    const { turnCents, centsMax } = this.prices
+    const ownUrls = this.#ownServers?.flatMap(({ urls }) => urls)
+
+    return ownUrls?.some((url) => url.startsWith('turn')) ?? (this.#hasEdgeTurn && turnCents <= centsMax)
   }
 
-  /** True if gathering candidates for a link cannot allocate a port on any TURN server. */
-  get hasOnlyStunForLinks(): boolean {
-    // The edge's TURN servers are missing from this list until we have credentials for them.
-    const urls = this.forLinks().flatMap((server) => server.urls)
-    return !this.#linksMayUseEdgeTurn && urls.every((url) => url.startsWith('stun:'))
+  get prices(): PathInfo {
+    return (this.#ownServers ? undefined : this.edges.current.info?.paths) ?? DEFAULT_PATH_INFO
   }
 
-  /** The price of TURN, and the most that a link may pay for a route. Both are in cents per GB. */
-  get prices(): Prices {
-    const edgePrices = this.#hasOwnServers ? undefined : this.#edgeInfo?.paths
-    return edgePrices ?? DEFAULT_PATH_INFO
+  /** Undefined unless they are valid. */
+  get credentials(): Credentials | undefined {
+    return this.#timeUntil(1) === undefined ? undefined : this.#credentials
   }
 
-  /** The TURN servers that two peers can choose from. */
-  get turnServers(): readonly TurnServer[] {
-    return this.#validCredentials?.turnServers ?? []
+  /**
+   * How long a connection through TURN should be used from now on. If the credentials could not be
+   * renewed in time, a replacement would have the same ones, so it is used for as long as it works.
+   */
+  get usableForMs(): number {
+    return this.#timeUntil(TURN_REPLACE_FRACTION) ?? NEVER
   }
 
   /** Undefined if this client never requests credentials. */
@@ -135,145 +113,84 @@ export class IceServers {
       return undefined
     }
 
-    const atMs = leaseClockMs()
+    const withoutRequest = this.#hasFailed ? 'failed' : 'idle'
+    const withoutCredentials = this.#request ? 'requesting' : withoutRequest
+
     return {
-      state: this.#renewal.state(atMs),
-      expiresInMs: this.#renewal.expiresInMs(atMs),
+      state: this.credentials ? 'valid' : withoutCredentials,
+      expiresInMs: this.#timeUntil(1),
       successes: this.#successes,
       failures: this.#failures,
     }
   }
 
   /**
-   * Resolves when the servers for the next connection are known, or returns undefined if they
-   * already are. The wait has a timeout, because a connection may succeed without TURN.
+   * Resolves when the servers for the next connection are known. The wait has a timeout, because a
+   * connection may succeed without them.
    */
-  ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
-    if (this.#hasOwnServers) {
-      return undefined
+  ready(purpose: 'link' | 'call'): Promise<void> {
+    const getReady = async () => {
+      await this.requestEdgeInfo()
+
+      const needsTurn = this.#hasEdgeTurn && (purpose === 'call' || this.hasTurnForLinks)
+      if (needsTurn && this.#requestAtMs <= leaseClockMs()) {
+        this.#request ??= this.#requestCredentials()
+        await this.#request
+      }
     }
 
-    if (this.#edgeInfo === undefined) {
-      return this.#withTimeout(this.#readyAfterEdgeInfo(purpose))
-    }
-
-    const needsTurn = purpose === 'link' ? this.#linksMayUseEdgeTurn : this.#hasEdgeTurn
-    if (!needsTurn) {
-      return undefined
-    }
-
-    // The machine may start a request now. We wait for it only if we have no valid credentials.
-    this.#runner.dispatch({ kind: 'needed' })
-    if (this.#validCredentials !== undefined || this.#pendingRequest === undefined) {
-      return undefined
-    }
-
-    return this.#withTimeout(this.#pendingRequest)
-  }
-
-  /** Only the edge's info tells us whether it has TURN. If that request fails, we stop waiting. */
-  async #readyAfterEdgeInfo(purpose: 'link' | 'call'): Promise<void> {
-    await this.requestEdgeInfo()
-
-    if (this.#edgeInfo !== undefined) {
-      await this.ready(purpose)
-    }
+    return withDeadline(getReady(), TURN_AWAITED_MS, () => {})
   }
 
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
-    // If the request fails, `edge.infoError` records the error.
-    if (!this.#hasOwnServers) {
-      await this.#source.edges.current.fetchInfo().catch(() => {})
+    const edge = this.edges.current
+    if (this.#ownServers === undefined && edge.info === undefined) {
+      await edge.fetchInfo().catch(() => {}) // `edge.infoError` has the error.
     }
-  }
-
-  #withTimeout(answer: Promise<void>): Promise<void> {
-    return withDeadline(answer, TURN_AWAITED_MS, () => {})
-  }
-
-  /**
-   * Keeps the TURN credentials valid, and calls `onRenewed` after each renewal. Returns a function
-   * that unsubscribes.
-   */
-  subscribe(onRenewed: () => void): () => void {
-    this.#renewalHandlers.add(onRenewed)
-    this.#stopWatching ??= watchNetwork(() => this.#runner.dispatch({ kind: 'networkChanged' }))
-    this.#runner.dispatch({ kind: 'connections', hasAny: true })
-
-    return () => {
-      this.#renewalHandlers.delete(onRenewed)
-
-      if (this.#renewalHandlers.size > 0) {
-        return
-      }
-
-      this.#runner.dispatch({ kind: 'connections', hasAny: false })
-      this.#stopWatching?.()
-      this.#stopWatching = undefined
-    }
-  }
-
-  /** Undefined until the edge has described itself. */
-  get #edgeInfo(): EdgeInfo | undefined {
-    return this.#source.edges.current.info
-  }
-
-  get #hasOwnServers(): boolean {
-    return this.#source.iceServers !== undefined
   }
 
   get #hasEdgeTurn(): boolean {
-    return !this.#hasOwnServers && this.#edgeInfo?.turn === true
+    return this.#ownServers === undefined && this.edges.current.info?.turn === true
   }
 
-  /** True if the edge has TURN at a price that links may pay. Calls use it at any price. */
-  get #linksMayUseEdgeTurn(): boolean {
-    return this.#hasEdgeTurn && this.prices.turnCents <= this.prices.centsMax
+  /** Returns undefined once this fraction of the credentials' lifetime has passed. */
+  #timeUntil(fraction: number): number | undefined {
+    const { grantedAtMs = 0, lifetimeMs = 0 } = this.#credentials ?? {}
+    const remainingMs = grantedAtMs + fraction * lifetimeMs - leaseClockMs()
+
+    return remainingMs > 0 ? remainingMs : undefined
   }
 
-  get #validCredentials(): Credentials | undefined {
-    return this.#renewal.state(leaseClockMs()) === 'valid' ? this.#credentials : undefined
-  }
-
-  async #renewCredentials(): Promise<void> {
-    const outcome = await this.#fetchCredentials()
-    this.#pendingRequest = undefined
-    this.#runner.dispatch(outcome)
-
-    if (outcome.kind !== 'granted') {
-      this.#failures++
-      return
-    }
-
-    this.#successes++
-    for (const onRenewed of [...this.#renewalHandlers]) {
-      onRenewed()
-    }
-  }
-
-  async #fetchCredentials(): Promise<RenewalInput> {
-    const { edges } = this.#source
+  async #requestCredentials(): Promise<void> {
+    let waitMs = TURN_RETRY_MS
 
     try {
       const signal = AbortSignal.timeout(TURN_REQUEST_TIMEOUT_MS)
       const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
-      const response = await fetchFromEdge(edges.current, 'v1/turn', request)
+      const response = await fetchFromEdge(this.edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
 
       const servers = parseIceServers(body?.iceServers)
-      // Credentials without a lifetime do not expire.
-      const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
-      const isLifetimeValid = typeof lifetimeMs === 'number' && lifetimeMs > 0
-      if (!response.ok || servers === undefined || !isLifetimeValid) {
-        return { kind: 'failed', retryAfterMs: parseEdgeError(body).retryAfterMs }
+      const lifetimeMs = body?.lifetimeMs ?? NEVER // Credentials without one do not expire.
+
+      if (!response.ok || !servers || typeof lifetimeMs !== 'number' || lifetimeMs <= 0) {
+        waitMs = Math.min(Math.max(waitMs, parseEdgeError(body).retryAfterMs), TURN_RETRY_MAX_MS)
+        throw new Error(`the edge's answer (status ${response.status}) has no credentials`)
       }
 
-      this.#credentials = { servers, turnServers: parseTurnServers(body?.turnServers) }
-      return { kind: 'granted', lifetimeMs }
+      const { turnServers } = body ?? {}
+      this.#credentials = { servers, turnServers, grantedAtMs: leaseClockMs(), lifetimeMs }
+      this.#hasFailed = false
+      this.#successes++
+      waitMs = TURN_RENEW_FRACTION * lifetimeMs
     } catch (error) {
-      edges.client.failures.reporter('requesting TURN credentials')(error)
-      return { kind: 'failed', retryAfterMs: 0 }
+      this.edges.client.failures.reporter('requesting TURN credentials')(error)
+      this.#hasFailed = true
+      this.#failures++
     }
+
+    this.#request = undefined
+    this.#requestAtMs = leaseClockMs() + waitMs
   }
 }

@@ -79,7 +79,7 @@ export interface AttemptInfo {
   readonly ticket: string
   /**
    * The kinds of attempt that have rarely succeeded for this provider, so that the client can skip
-   * them. `attemptKind` in webrtc/paths/profile.ts names the kinds.
+   * them. `attemptKind` in connections/paths/profile.ts names the kinds.
    */
   readonly rarelyWorking: readonly string[]
 }

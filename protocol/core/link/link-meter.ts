@@ -20,7 +20,7 @@ const RELIABILITY_MESSAGES = 50
 export interface LinkQuality {
   /** The variation of round-trip times on the direct path. */
   readonly jitterMs?: number | undefined
-  /** The fraction of recent pongs and acknowledgements on the direct path that were overdue. */
+  /** The fraction of recent pongs on the direct path that were overdue. */
   readonly loss?: number | undefined
   /**
    * The throughput that the current path achieved when it last had a backlog. Its capacity is at

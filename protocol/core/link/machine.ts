@@ -27,6 +27,7 @@ import { DirectWatch } from './direct-watch.ts'
 import { type CarrierChannel, LANES, type Lane, PACKET, PART, type Part } from './frames.ts'
 import { IncomingLane, type IncomingMessage } from './incoming-lane.ts'
 import { type LinkSettings, PACKET_BYTES_MAX } from './limits.ts'
+import type { LinkQuality } from './link-meter.ts'
 import { OutgoingLane, type OutgoingMessage } from './outgoing-lane.ts'
 import { smoothed } from './round-trip.ts'
 
@@ -137,17 +138,32 @@ export class Received {
   }
 }
 
+/** With this, a feature measures a link's paths and chooses between them. */
+export interface LinkObserver {
+  /** True if messages should take the relay although the direct carrier works. */
+  readonly prefersRelay: boolean
+  readonly quality: Pick<LinkQuality, 'jitterMs' | 'loss'>
+  readonly wakeAtMs: number
+  onSent(part: Part, via: PathName, nowMs: number): void
+  onReceived(part: Part, via: PathName, nowMs: number): void
+  /** Ends each flush. Returns pings or datagrams to send as well, which `onSent` does not get. */
+  takeParts(isRelayUp: boolean, nowMs: number): [PathName, Part][]
+}
+
 export interface LinkOptions {
   /** They are read for each decision, so a change applies at once. */
   readonly settings: LinkSettings
   readonly received: Received
   /** True while a feature needs the direct carrier, which is then watched even when it is idle. */
   readonly isHeld: () => boolean
+  /** Returns the observer for as long as this direct carrier is open, if there is one yet. */
+  readonly observe?: (direct: DirectWatch) => LinkObserver | undefined
 }
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** Undefined unless a direct carrier is open. */
   direct: DirectWatch | undefined
+  observer: LinkObserver | undefined
   relayRoundTripMs: number | undefined
 
   readonly #options: LinkOptions
@@ -177,7 +193,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** The way that a message would take now. A silent direct carrier is better than none. */
   get via(): PathName | undefined {
     const relayIfUp = this.#relayWindowBytes === undefined ? undefined : 'relay'
-    return this.isDirectAlive || (this.direct && !relayIfUp) ? 'direct' : relayIfUp
+    return this.#prefersDirect || (this.direct && !relayIfUp) ? 'direct' : relayIfUp
   }
 
   /** True if there is a way to the endpoint, and both directions have keys. */
@@ -187,6 +203,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   get isDirectAlive(): boolean {
     return this.direct !== undefined && this.direct.silentSinceMs === undefined
+  }
+
+  get #prefersDirect(): boolean {
+    return this.isDirectAlive && !this.observer?.prefersRelay
   }
 
   get #state(): string {
@@ -216,7 +236,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     if (this.#canSeal && this.via !== undefined) {
       const lanes = [...this.#lanes.values()]
-      times.push(this.direct?.pingAtMs ?? NEVER, ...lanes.map(({ retryAtMs }) => retryAtMs))
+      times.push(this.direct?.pingAtMs ?? NEVER, this.observer?.wakeAtMs ?? NEVER)
+      times.push(...lanes.map(({ retryAtMs }) => retryAtMs))
     }
 
     const atMs = Math.min(...times)
@@ -286,11 +307,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
       case 'relay':
         this.#relayWindowBytes = input.windowBytes
-        return input.mayHaveLost && !this.isDirectAlive ? this.#doubt() : undefined
+        return input.mayHaveLost && !this.#prefersDirect ? this.#doubt() : undefined
 
       case 'direct': {
         const { settings, isHeld } = this.#options
         this.direct = input.isOpen ? new DirectWatch(settings, isHeld, nowMs) : undefined
+        this.observer = undefined
         return this.#doubt()
       }
 
@@ -348,6 +370,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#lanes.clear()
     this.#relayWindowBytes = undefined
     this.direct = undefined
+    this.observer = undefined
 
     for (const lane of this.#options.received.lanes.values()) {
       lane.dropFragments()
@@ -379,6 +402,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     for (const part of parts ?? []) {
+      this.observer?.onReceived(part, via, nowMs)
       this.#receivePart(part, via, nowMs)
     }
   }
@@ -421,8 +445,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       case 'ping':
         return this.#enqueue(via, 'control', [{ kind: 'pong', sentAt: part.sentAt }])
 
-      case 'pong':
-        return direct?.onAnswer(nowMs, Math.max(0, nowMs - part.sentAt / TICKS_PER_MS))
+      case 'pong': {
+        const roundTripMs = Math.max(0, nowMs - part.sentAt / TICKS_PER_MS)
+        if (via === 'relay') {
+          this.relayRoundTripMs = smoothed(this.relayRoundTripMs, roundTripMs)
+        }
+
+        return direct?.onAnswer(nowMs, roundTripMs)
+      }
     }
   }
 
@@ -442,6 +472,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#datagrams = []
     } else if (this.#canSeal) {
       this.#enqueueDueParts(nowMs)
+      this.#consultObserver(nowMs)
       this.#transmit()
     }
 
@@ -478,6 +509,24 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
+  #consultObserver(nowMs: number): void {
+    this.observer ??= this.direct && this.#options.observe?.(this.direct)
+    const { observer } = this
+    if (observer === undefined) {
+      return
+    }
+
+    for (const { via, parts } of this.#outgoing.values()) {
+      for (const part of parts) {
+        observer.onSent(part, via, nowMs)
+      }
+    }
+
+    for (const [via, part] of observer.takeParts(this.#relayWindowBytes !== undefined, nowMs)) {
+      this.#enqueue(via, part.kind === 'datagram' ? 'datagram' : 'control', [part])
+    }
+  }
+
   #enqueueLane(name: Lane, nowMs: number): void {
     const lane = this.#lanes.get(name)
     if (lane === undefined) {
@@ -486,7 +535,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     const { direct } = this
     const isStreams = name === 'streams'
-    const staysDirect = isStreams && nowMs < (direct?.silentSinceMs ?? -NEVER) + STREAMS_PATIENCE_MS
+    const staysDirect = isStreams && direct && nowMs < (direct.silentSinceMs ?? NEVER) + STREAMS_PATIENCE_MS
     const via = staysDirect ? 'direct' : (this.via as PathName)
 
     const isRelayed = via === 'relay'
@@ -507,9 +556,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#effects.push({ kind: 'overdue', isStalled })
     }
 
-    const hasBothCarriers = !isRelayed && this.#relayWindowBytes !== undefined
+    const hasBothCarriers = isRelayed ? this.isDirectAlive : this.#relayWindowBytes !== undefined
     if (name === 'messages' && hasBothCarriers && this.#options.settings.redundancy !== 'off') {
-      this.#enqueue('relay', 'control', lane.takeRedundant())
+      this.#enqueue(isRelayed ? 'direct' : 'relay', 'control', lane.takeRedundant())
     }
   }
 
@@ -548,13 +597,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 }
 
-const TICKS_PER_MS = 1_024
+export const TICKS_PER_MS = 1_024
 
 /**
  * Fragments and datagrams are numbered from the time in these units. No link sends more than one per
  * tick, so a new link begins above every earlier one, without having to remember them.
  */
-function toTicks(nowMs: number): number {
+export function toTicks(nowMs: number): number {
   return Math.floor(nowMs * TICKS_PER_MS)
 }
 

@@ -1,32 +1,34 @@
-// Encodes and decodes the frames with which two peers negotiate a WebRTC connection. They travel
-// over the peers' link. A page loads this file with the code for direct connections.
+// The *signals* with which two peers negotiate a direct connection. They are service messages of
+// the peers' link, so they are encrypted, and arrive once and in order.
 //
-// In each frame, `connection` names the RTCPeerConnection, and `round` counts its offers.
+// `connection` is a random number that the offerer gives to each connection.
 
 import * as t from '../base/basic-codecs.ts'
 import { DECLINE } from './frame-registry.ts'
 
-const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
+const description = { connection: t.u32, sdp: t.text }
 
-/** The fields of each kind of frame, in the order in which they are written. */
-const SIGNAL_LAYOUTS = {
-  offer: sessionDescription,
-  answer: sessionDescription,
-  candidates: { connection: t.u32, candidates: t.list(t.sized(t.text)) },
+/** The fields of each kind of signal, in the order in which they are written. */
+export const SIGNAL_LAYOUTS = {
+  offer: description,
+  answer: description,
+  candidate: { connection: t.u32, candidate: t.text },
   decline: { connection: t.u32, reason: t.code(DECLINE) },
+  /** Describes the sender's network. Only the feature `connections` sends and reads it. */
+  profile: { json: t.text },
 }
 
-const FRAMES = t.union(SIGNAL_LAYOUTS, { first: 0x40 })
+const SIGNAL = t.union(SIGNAL_LAYOUTS, { first: 0x40 })
 
-export type SignalFrame = t.Infer<typeof FRAMES>
+export type SignalFrame = t.Infer<typeof SIGNAL>
 
 export type SignalOf<Kind extends SignalFrame['kind']> = Extract<SignalFrame, { kind: Kind }>
 
 export function encodeSignal(frame: SignalFrame): Uint8Array<ArrayBuffer> {
-  return t.encode(FRAMES, frame)
+  return t.encode(SIGNAL, frame)
 }
 
-/** Returns undefined if the frame is malformed, or is not one of the negotiation. */
+/** Returns undefined if the signal is malformed. */
 export function tryDecodeSignal(bytes: Uint8Array): SignalFrame | undefined {
-  return t.tryDecode(FRAMES, bytes)
+  return t.tryDecode(SIGNAL, bytes)
 }

@@ -23,7 +23,7 @@ async function meet(bobsOptions?: TabOptions) {
         isAbsent = id === bob.waypost.id
       })
 
-      const options = { mayHandshake: true, wantsAbsenceNotice }
+      const options = { waitsForKeys: true, wantsAbsenceNotice }
       return peers.send(bob.waypost.id as PeerId, Uint8Array.of(255), options)
     })
 

@@ -115,7 +115,7 @@ async function forgeAsk(team: Team, from: Tab, to: string): Promise<void> {
 
   await from.run((waypost) => {
     const { peers } = team.sdk.getFeatureHost(waypost, 'roll-call')
-    return peers.send(to as PeerId, message, { mayHandshake: true })
+    return peers.send(to as PeerId, message, { waitsForKeys: true })
   })
 }
 

@@ -23,13 +23,10 @@ afterAll(async () => {
 async function countOffers({ page }: PageClient): Promise<() => Promise<number>> {
   const offers = await page.evaluateHandle(() => {
     const offers = { count: 0 }
-    const { createOffer } = RTCPeerConnection.prototype
-    RTCPeerConnection.prototype.createOffer = function (
-      this: RTCPeerConnection,
-      ...args: unknown[]
-    ) {
-      offers.count++
-      return Reflect.apply(createOffer, this, args)
+    const { setLocalDescription } = RTCPeerConnection.prototype
+    RTCPeerConnection.prototype.setLocalDescription = function (this: RTCPeerConnection) {
+      offers.count += this.remoteDescription === null ? 1 : 0
+      return Reflect.apply(setLocalDescription, this, [])
     }
 
     return offers
@@ -109,7 +106,7 @@ describe('two pages', () => {
     expect(await alice.page.title()).not.toBe('used WebRTC')
   })
 
-  it('leave the offer to the peer that joins, and request their ICE servers before there is a peer', async () => {
+  it('leave the offer to the member that was there first, and request their ICE servers before there is a peer', async () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const offers = await Promise.all([alice, bob].map(countOffers))
     const room = newRoom()
@@ -121,7 +118,7 @@ describe('two pages', () => {
     await bob.joins(edge.url, room)
     await alice.sends('welcome')
     await areLinked(alice, bob, 'direct')
-    expect(await Promise.all(offers.map((count) => count()))).toEqual([0, 1])
+    expect(await Promise.all(offers.map((count) => count()))).toEqual([1, 0])
   })
 
   it('open only one direct connection when both make an offer at once', async () => {

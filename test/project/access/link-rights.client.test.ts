@@ -60,7 +60,7 @@ it.each([
       for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
         const host = getFeatureHost(sender, feature)
         await host.peers.send(getFeatureHost(victim, feature).self.id, Uint8Array.of(255), {
-          mayHandshake: true,
+          waitsForKeys: true,
         })
         openStream(host, getFeatureHost(victim, feature).self.id)
           .writable.getWriter()

@@ -1,5 +1,4 @@
-// Tests how soon a direct connection is used, and what an edge gains by replacing a description
-// after the peers have bound the connection to their link.
+// Tests how soon a direct connection is used, and how a broken one is replaced.
 
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { SPARE_CONNECTION_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -44,24 +43,26 @@ describe('a direct connection', () => {
     expect(ada.room.peers[0]?.via).toBe('direct')
   })
 
-  it('is bound after it opens, if ICE outlasts the first attempt to bind it', async () => {
-    const { bob, connection } = await connectingPair(10_000)
+  it('is replaced after it has been cut off, and no message is lost meanwhile', async () => {
+    const [ada, bob] = await scene.pair()
+    const [first] = openPeerConnections(bob.page)
+    const received: unknown[] = []
+    await scene.run(bob, () => bob.room.channel('chat').on('message', (n) => void received.push(n)))
 
-    await scene.until(() => bob.room.peers[0]?.via === 'direct')
+    const untilMs = scene.world.nowMs + 12_000
+    ada.page.directCutUntilMs.set(bob.page, untilMs)
+    bob.page.directCutUntilMs.set(ada.page, untilMs)
 
-    expect(connection.connectionState).toBe('connected')
-  })
+    const sent = Array.from({ length: 20 }, (_, n) => n)
+    for (const n of sent) {
+      await scene.run(ada, () => ada.room.channel('chat').send(n, { to: bob.waypost.id }))
+      await scene.wait(1_000)
+    }
 
-  it('is closed unused if the fingerprint has been replaced when it opens', async () => {
-    const { bob, connection } = await connectingPair(2_000)
-    await scene.wait(1_000)
-
-    const sdp = connection.remoteDescription?.sdp.replace('sha-256 00', 'sha-256 66') ?? ''
-    connection.remoteDescription = { type: 'answer', sdp }
-    await scene.until(() => connection.connectionState !== 'new')
-
-    expect(connection.connectionState).toBe('closed')
-    expect(bob.room.peers[0]?.via).toBe('relay')
+    expect(received).toEqual(sent)
+    expect(first?.connectionState).toBe('closed')
+    expect([ada, bob].map(({ room }) => room.peers[0]?.via)).toEqual(['direct', 'direct'])
+    expect(createdPeerConnections(bob.page)).toBe(2)
   })
 
   it('does not delay the first message if UDP is blocked', async () => {

@@ -61,8 +61,6 @@ export class FakePeerConnection {
   connectionState = 'new'
   localDescription: Description | null = null
   remoteDescription: Description | null = null
-  readonly currentLocalDescription = null
-  readonly currentRemoteDescription = null
   onicecandidate: ((event: { readonly candidate: object | null }) => void) | undefined
   onconnectionstatechange: (() => void) | undefined
   readonly #index = all.push(this) - 1
@@ -92,16 +90,8 @@ export class FakePeerConnection {
     return channel
   }
 
-  async createOffer(): Promise<Description> {
-    return this.#describe('offer')
-  }
-
-  async createAnswer(): Promise<Description> {
-    return this.#describe('answer')
-  }
-
-  async setLocalDescription(description = this.#describe('offer')): Promise<void> {
-    this.localDescription = description
+  async setLocalDescription(): Promise<void> {
+    this.localDescription = this.#describe(this.remoteDescription ? 'answer' : 'offer')
     const candidate = { candidate: 'candidate:1 1 udp 1 192.0.2.1 9 typ host' }
     for (const found of [candidate, null]) {
       this.page.after(2, () => this.#isClosed || this.onicecandidate?.({ candidate: found }))
@@ -118,7 +108,6 @@ export class FakePeerConnection {
   }
 
   async addIceCandidate(): Promise<void> {}
-  restartIce(): void {}
   setConfiguration(): void {}
 
   getConfiguration(): object {
@@ -213,15 +202,7 @@ export class FakePeerConnection {
   }
 
   #describe(type: string): Description {
-    const fingerprint = this.#index
-      .toString(16)
-      .padStart(64, '0')
-      .replace(/(..)(?=.)/g, '$1:')
-
-    return {
-      type,
-      sdp: `o=${this.#index}\r\nm=application\r\na=fingerprint:sha-256 ${fingerprint}\r\n`,
-    }
+    return { type, sdp: `o=${this.#index}\r\nm=application\r\n` }
   }
 
   #connect(): void {
@@ -233,11 +214,6 @@ export class FakePeerConnection {
     const untilMs = Math.max(this.#blockedUntilMs, this.page.wakesAtMs)
     if (untilMs > this.#world.nowMs) {
       this.#world.at(untilMs + 100, () => this.#connect())
-      return
-    }
-
-    // The connection is already open, so this was an ICE restart.
-    if (this.#openedAtMs <= this.#world.nowMs) {
       return
     }
 

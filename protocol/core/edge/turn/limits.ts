@@ -16,13 +16,13 @@ export const TURN_UPSTREAM_MS = 3_000
 export const TURN_UPSTREAM_BYTES_MAX = 16_384
 /** How long clients wait before retrying when the TURN service does not respond. */
 export const TURN_RETRY_MS = 5_000
+/** A client waits no longer than this, whatever the edge asks for. */
+export const TURN_RETRY_MAX_MS = 120_000
 
-/**
- * A client renews its credentials after this fraction of their lifetime, with jitter so that
- * clients do not all renew at once.
- */
+/** After this fraction of their lifetime, a new connection gets new credentials. */
 export const TURN_RENEW_FRACTION = 0.8
-export const TURN_RENEW_SPREAD = 0.05
+/** After this fraction, a link replaces its connection through TURN. */
+export const TURN_REPLACE_FRACTION = 0.9
 /**
  * How long a new connection waits for credentials before it starts without them. The relay carries
  * messages meanwhile.
@@ -31,6 +31,6 @@ export const TURN_AWAITED_MS = 2_000
 
 /**
  * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed
- * connection restarts ICE once per credential lifetime.
+ * connection is replaced once per credential lifetime.
  */
 export const TURN_LIFETIME_MS = 3_600_000

@@ -1,19 +1,15 @@
 // Limits of direct connections: how many there may be, the size of their messages, and their
 // timeouts.
 
-import { KIB, MIB } from '../../base/units.ts'
+import { KIB } from '../../base/units.ts'
 
 /**
  * Maximum size of a datagram. Datagrams are not fragmented, so a larger one fails with `too-large`.
  */
 export const DATAGRAM_BYTES_MAX = 16 * KIB
 
-/**
- * The client stops sending when a data channel's buffer exceeds the high-water mark, and resumes
- * below the low-water mark.
- */
-export const CHANNEL_HIGH_BYTES = MIB
-export const CHANNEL_LOW_BYTES = 256 * KIB
+/** A datagram is dropped if its channel has this much waiting to be sent. */
+export const DATAGRAM_BACKLOG_BYTES_MAX = 256 * KIB
 
 /**
  * How long a connection that was prepared during the first join waits for a peer. Until then, the

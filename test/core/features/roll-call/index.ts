@@ -145,9 +145,9 @@ class RoomCalls {
   }
 
   #send(to: Endpoint, kind: Frame['kind']): void {
-    // A large room does not link its members in advance, hence `mayHandshake`.
+    // A large room does not link its members in advance, hence `waitsForKeys`.
     this.#host.peers
-      .send(to, encodeFrame({ kind, room: this.#room.name }), { mayHandshake: true })
+      .send(to, encodeFrame({ kind, room: this.#room.name }), { waitsForKeys: true })
       .catch(this.#host.report.failure('sending'))
   }
 }

@@ -6,13 +6,8 @@
 // A *link* is the connection between two peers, and the *relay* is its path through the room. One
 // pair of pings is a *comparison*. The link switches once the unused path has won several in a row.
 
-import type { PathName } from '../../base/traffic.ts'
-import { KIB, LONG_AGO, NEVER } from '../../base/units.ts'
-import {
-  PATH_SILENCE_MAX_MS,
-  PATH_SILENCE_MIN_MS,
-  PATH_SILENCE_USUAL_MAX_MS,
-} from '../../link/limits.ts'
+import type { PathName } from '../../core/base/traffic.ts'
+import { KIB, LONG_AGO, NEVER } from '../../core/base/units.ts'
 import { LossEstimator, type PerPath } from './loss-estimator.ts'
 
 /** One percent of packet loss counts as this much additional round-trip time. */
@@ -47,6 +42,9 @@ const COMPARE_TIMEOUT_MS = 2_000
 const BULK_BYTES_PER_SECOND = 128 * KIB
 /** A link stays on the direct path for this long after it has carried bulk traffic. */
 const BULK_HOLD_MS = 2_000
+/** The relay counts as silent after four round trips without an answer, within these bounds. */
+const RELAY_SILENCE_MIN_MS = 500
+const RELAY_SILENCE_MAX_MS = 1_500
 /** A link is busy if its last two messages were less than this far apart. */
 const BUSY_GAP_MS = 2_000
 
@@ -57,19 +55,12 @@ const BUSY_GAP_MS = 2_000
 export type PathPrices = () => Readonly<PerPath>
 
 interface Comparison {
-  /** Both pings carry this number, and their pongs repeat it. */
-  readonly token: number
   /** Has an entry for each path whose pong has arrived. */
   readonly roundTripMs: Partial<PerPath>
 }
 
 /** The price of a relay that may be used only while the direct path does not work. */
 const UNAFFORDABLE = Number.POSITIVE_INFINITY
-/**
- * The tokens of comparison pings start at this value, so that they cannot be confused with the
- * pings that test whether a path is alive, which count up from 0.
- */
-const FIRST_TOKEN = 2 ** 31
 
 /** Measures the link's traffic, which determines how often comparing is worth its cost. */
 class TrafficMeter {
@@ -108,13 +99,12 @@ export class PathChoice {
   /** A pessimistic estimate of the direct path's round trip, from when that path last worked. */
   #directMs = 0
   #comparison: Comparison | undefined
-  #lastToken = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
   #pausedUntilMs = LONG_AGO
   #lastRoundTripMs: PerPath | undefined
   /** How many comparisons in a row the unused path has won. */
   #consecutiveWins = 0
-  /** True once comparisons have chosen a path, since the current direct path opened. */
+  /** True once comparisons have chosen a path. */
   #hasMadeFirstChoice = false
 
   /** When we sent the oldest unanswered data on the relay, while the relay is the chosen path. */
@@ -132,23 +122,13 @@ export class PathChoice {
     )
   }
 
-  /** Records that a new direct path has opened. */
-  onOpen(): void {
-    this.#hasMadeFirstChoice = false
-  }
-
   /** Records application data that was sent or received. */
   onData(bytes: number, nowMs: number): void {
     this.#traffic.record(bytes, nowMs)
 
     if (this.#traffic.isBulk) {
-      this.onBulkData(nowMs)
+      this.#forceDirectUntil(nowMs + BULK_HOLD_MS)
     }
-  }
-
-  /** Records that the link has more to carry than the relay should. */
-  onBulkData(nowMs: number): void {
-    this.#forceDirectUntil(nowMs + BULK_HOLD_MS)
   }
 
   /** Records that a frame which expects a response was sent on the relay. */
@@ -158,16 +138,15 @@ export class PathChoice {
     }
   }
 
-  /** Records a response on the relay. If more responses are outstanding, their wait starts now. */
-  onRelayAck(nowMs: number, isMoreUnanswered: boolean): void {
-    this.#relayUnansweredSinceMs = isMoreUnanswered && this.path === 'relay' ? nowMs : undefined
+  onRelayAck(): void {
+    this.#relayUnansweredSinceMs = undefined
   }
 
-  /** Returns the round trip, if the pong belongs to the current comparison. */
-  matchPong(path: PathName, token: number, nowMs: number): number | undefined {
+  /** Records a pong of the latest comparison. */
+  onPong(path: PathName, nowMs: number): void {
     const comparison = this.#comparison
-    if (comparison?.token !== token || path in comparison.roundTripMs) {
-      return undefined
+    if (comparison === undefined || path in comparison.roundTripMs) {
+      return
     }
 
     const { roundTripMs } = comparison
@@ -180,8 +159,6 @@ export class PathChoice {
     if ('relay' in roundTripMs && 'direct' in roundTripMs) {
       this.#finishComparison(comparison)
     }
-
-    return roundTripMs[path]
   }
 
   /**
@@ -214,18 +191,18 @@ export class PathChoice {
     }
   }
 
-  /** If a comparison is due, starts it, and returns the token of the ping to send on both paths. */
-  compareIfDue(nowMs: number): number | undefined {
+  /** If a comparison is due, starts it, and returns true to have both paths pinged. */
+  compareIfDue(nowMs: number): boolean {
     if (nowMs < this.#nextComparisonAtMs()) {
-      return undefined
+      return false
     }
 
-    this.#comparison = { token: ++this.#lastToken, roundTripMs: {} }
+    this.#comparison = { roundTripMs: {} }
     this.#comparedAtMs = nowMs
     this.#traffic.messagesSinceComparison = 0
     this.onRelaySent(nowMs)
 
-    return this.#lastToken
+    return true
   }
 
   /** Returns to the direct path, and suspends comparisons until the given time. */
@@ -330,22 +307,14 @@ export class PathChoice {
     return messagesSinceComparison < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 
-  /** A relay that stops answering is abandoned as quickly as a silent direct path. */
   #relaySilentAtMs(): number {
     const relayMs = this.#lastRoundTripMs?.relay ?? 0
-    return (this.#relayUnansweredSinceMs ?? NEVER) + silentAfterMs(relayMs, 0)
+    const waitMs = Math.min(RELAY_SILENCE_MAX_MS, Math.max(RELAY_SILENCE_MIN_MS, 4 * relayMs))
+
+    return (this.#relayUnansweredSinceMs ?? NEVER) + waitMs
   }
 }
 
 function otherPath(path: PathName): PathName {
   return path === 'relay' ? 'direct' : 'relay'
-}
-
-/** Returns how long an answer may be outstanding before the path counts as silent. */
-export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
-  const usualMs = Math.min(PATH_SILENCE_USUAL_MAX_MS, 4 * roundTripMs + 4 * jitterMs)
-
-  // A very slow path gets more time than the usual maximum, or it would always count as silent.
-  const slowPathMs = 2 * roundTripMs + 4 * jitterMs
-  return Math.min(PATH_SILENCE_MAX_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, slowPathMs))
 }

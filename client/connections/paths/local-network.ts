@@ -9,13 +9,11 @@
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
-import type { Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
-import { nowMs } from '../base/clock.ts'
-import type { EdgeInfo } from '../edge/edge-info.ts'
-import type { Edges } from '../edge/edges.ts'
-import type { Connector } from './direct-path.ts'
-import { gather, timeTurnServer } from './ice-probes.ts'
-import type { IceServers } from './ice-servers.ts'
+import type { Profile } from '../../../protocol/connections/paths/profile.ts'
+import { type FeatureHost, nowMs } from '../../core/index.ts'
+import { gather, type IceServers, type Negotiation, timeTurnServer } from '../../core/internals.ts'
+
+type EdgeInfo = IceServers['edges']['current']['info']
 
 interface Measurement<Value> {
   readonly atMs: number
@@ -29,25 +27,26 @@ type Knowledge =
   /** The network has changed, so even our site may be different now. */
   | { readonly kind: 'moved' }
   /** `info` has our site and ticket. It is undefined if the edge has not answered. */
-  | { readonly kind: 'measured'; readonly nat: NatType; readonly info: EdgeInfo | undefined }
+  | { readonly kind: 'measured'; readonly nat: NatType; readonly info: EdgeInfo }
 
 export class LocalNetwork {
   /** The result of the latest measurement, even if that was in another network. */
   lastKnownNat: NatType | undefined
-  readonly #edges: Edges
+  readonly #host: FeatureHost
+  readonly #edges: IceServers['edges']
   readonly #servers: IceServers
-  /** The connector creates WebRTC connections. Node peers and browsers have different ones. */
-  readonly #getConnector: () => Connector
+  readonly #direct: Negotiation['shared']
   #knowledge: Knowledge = { kind: 'initial' }
   /** The latest measurement of the NAT, which may still be running. */
   #natMeasurement: Measurement<void> | undefined
   /** Keyed by the host of the TURN server. */
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
 
-  constructor(edges: Edges, servers: IceServers, getConnector: () => Connector) {
-    this.#getConnector = getConnector
-    this.#edges = edges
-    this.#servers = servers
+  constructor(host: FeatureHost, direct: Negotiation['shared']) {
+    this.#host = host
+    this.#direct = direct
+    this.#servers = direct.servers
+    this.#edges = direct.servers.edges
   }
 
   /**
@@ -61,7 +60,7 @@ export class LocalNetwork {
     }
 
     // The field is either true or absent. Only Node's connector has a `detectNat` method.
-    const isNode = this.#getConnector().detectNat === undefined ? undefined : true
+    const isNode = this.#direct.connector.detectNat === undefined ? undefined : true
 
     if (knowledge.kind === 'initial') {
       return { site: this.#edges.current.info?.paths.site, isNode }
@@ -116,7 +115,7 @@ export class LocalNetwork {
       return last.done
     }
 
-    const done = timeTurnServer(server).catch(this.#reporter('timing a TURN server'))
+    const done = timeTurnServer(server).catch(this.#host.report.failure('timing a TURN server'))
     this.#turnTimes.set(host, { atMs: nowMs(), done })
 
     return done
@@ -128,25 +127,20 @@ export class LocalNetwork {
     // would stay unknown until the result expires.
     await this.#servers.requestEdgeInfo()
 
-    const servers = this.#servers.forLinks()
+    const servers = this.#servers.forLinks
     const pendingNat =
-      this.#getConnector().detectNat?.(stunUrls(servers)) ?? gather(servers).then(inferNatType)
+      this.#direct.connector.detectNat?.(stunUrls(servers)) ?? gather(servers).then(inferNatType)
 
     // The site and the ticket depend on our public address, which may have changed since the edge
     // issued them. So we request them again, unless they are new or our profile does not use them.
     const edge = this.#edges.current
     const needsFreshInfo = this.#knowledge.kind !== 'initial' && !this.#servers.hasTurnForLinks
     const pendingInfo = needsFreshInfo
-      ? edge.refreshInfo().catch(this.#reporter('locating this client'))
+      ? edge.refreshInfo().catch(this.#host.report.failure('locating this client'))
       : edge.info
 
-    const nat = await pendingNat.catch(this.#reporter('detecting the NAT'))
+    const nat = await pendingNat.catch(this.#host.report.failure('detecting the NAT'))
     return { nat: nat ?? 'unknown', info: await pendingInfo }
-  }
-
-  /** Returns an error handler that records the failure of an activity for `status()`. */
-  #reporter(activity: string): (error: unknown) => undefined {
-    return this.#edges.client.failures.reporter(activity)
   }
 }
 

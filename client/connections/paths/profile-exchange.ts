@@ -1,53 +1,35 @@
 // Exchanges network profiles with one peer, and uses them to decide whether to skip a direct
-// attempt, and which TURN server to use. negotiation.ts reports the start and end of each attempt,
-// and passes on the peer's profiles. See protocol/core/webrtc/paths/README.md.
+// attempt, and which TURN server to use. The core reports the start and end of each attempt,
+// and passes on the peer's profiles. See protocol/connections/paths/README.md.
 //
 // A *profile* describes a client's network: the type of its NAT, a hash of its public address (its
 // *site*), and what it knows about TURN servers. An *attempt* is one try to connect directly.
 
-import { EXPLORED_SHARE, PROBE_DELAY_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
-import {
-  encodeProfile,
-  type Profile,
-  type SkipReason,
-  skipReason,
-} from '../../../protocol/core/webrtc/paths/profile.ts'
-import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { PathMonitor } from '../../../protocol/connections/paths/path-monitor.ts'
+import { type Profile, parseProfile, skipReason } from '../../../protocol/connections/paths/profile.ts'
+import { NEVER } from '../../../protocol/core/base/units.ts'
+import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
+import type { SkipReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import { EXPLORED_SHARE, PROBE_DELAY_MS, RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import type { Negotiation, NegotiationObserver } from '../../core/internals.ts'
 import type { AttemptReporter } from './attempt-reports.ts'
-import type { IceServers } from './ice-servers.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { TurnChoice } from './turn-choice.ts'
 
-export interface ProfileOptions {
-  /** True on exactly one side. The other side is the *leader*, which decides for both peers. */
-  readonly polite: boolean
-  readonly servers: IceServers
+interface ProfileOptions {
   readonly network: LocalNetwork
   readonly reportAttempt: AttemptReporter
+  readonly repeatsDatagrams: () => boolean
 }
 
-type AttemptOutcome = 'opened' | 'failed'
+type AttemptOutcome = 'opened' | 'unreachable'
 
-/** The link to the peer. */
-interface ProfileLink {
-  readonly connectionId: string
-  sendSignal(payload: Uint8Array): void
-}
-
-/** The negotiation, whose attempts we observe and steer. */
-interface ProfileHost {
-  isAttempting(): boolean
-  /** Ends the current attempt. */
-  skip(reason: SkipReason): void
-  /** Called on the leader, once the peers have agreed on `turnServer`. */
-  onTurnChosen(): void
-}
-
-export class ProfileExchange {
-  readonly #link: ProfileLink
-  readonly #host: ProfileHost
+export class ProfileExchange implements NegotiationObserver {
+  readonly #negotiation: Negotiation
+  readonly #repeatsDatagrams: () => boolean
   readonly #network: LocalNetwork
   readonly #reportAttempt: AttemptReporter
+  /** True on the side that decides for both peers. */
   readonly #isLeader: boolean
   readonly #turnChoice: TurnChoice
   /**
@@ -61,17 +43,17 @@ export class ProfileExchange {
   #firstOutcome: AttemptOutcome | undefined
   #hasEverOpened = false
   /** Set while the first NAT measurement is being put off. */
-  #measurementAlarm: Alarm | undefined
+  #measurementTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(link: ProfileLink, options: ProfileOptions, host: ProfileHost) {
-    this.#link = link
-    this.#host = host
+  constructor(negotiation: Negotiation, options: ProfileOptions) {
+    this.#negotiation = negotiation
+    this.#repeatsDatagrams = options.repeatsDatagrams
     this.#network = options.network
     this.#reportAttempt = options.reportAttempt
-    this.#isLeader = !options.polite
+    this.#isLeader = !negotiation.isPolite
 
     // The callback runs once we have timed the TURN servers, and the peer needs those times.
-    this.#turnChoice = new TurnChoice(options.servers, options.network, () => {
+    this.#turnChoice = new TurnChoice(negotiation.shared.servers, options.network, () => {
       this.#sendProfile()
       this.#actOnProfiles()
     })
@@ -82,29 +64,58 @@ export class ProfileExchange {
     return this.#turnChoice.turnServer
   }
 
+  get iceServers(): RTCIceServer[] | undefined {
+    return this.#turnChoice.iceServers
+  }
+
+  observeLink(direct: DirectWatch): PathMonitor {
+    const negotiation = this.#negotiation
+
+    // The edge pays for its relay, so a link that only features use never takes it for its speed.
+    const prices = () => {
+      const { turnCents, centsMax } = negotiation.shared.servers.prices
+      const mayRelay = negotiation.link.isVisible && RELAY_CENTS <= centsMax
+      return { direct: negotiation.usesTurn ? turnCents : 0, relay: mayRelay ? RELAY_CENTS : NEVER }
+    }
+
+    return new PathMonitor(direct, { prices, repeatsDatagrams: this.#repeatsDatagrams })
+  }
+
+  onEvent(event: AttemptOutcome | 'turn' | 'closed'): void {
+    if (event === 'closed') {
+      this.#cancelMeasurement()
+    } else if (event === 'turn') {
+      this.#startTurnChoice()
+    } else {
+      this.#endAttempt(event)
+    }
+  }
+
   /**
-   * Called before we send the offer or answer for an attempt. The first NAT measurement needs a
+   * Our profile precedes our offer or answer. The first NAT measurement needs a
    * connection of its own, which would slow the attempt down, so it starts only when the attempt
    * has ended or is taking long.
    */
-  beginAttempt(): void {
+  beginAttempt(): boolean {
+    if (this.#tryToSkip()) {
+      return false
+    }
+
     this.#sendProfile()
 
     const isFirstMeasurement = this.#network.lastKnownNat === undefined
     if (isFirstMeasurement) {
-      this.#measurementAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measureNat())
+      this.#measurementTimer ??= setTimeout(() => this.#measureNat(), PROBE_DELAY_MS)
     } else {
       this.#measureNat()
     }
-  }
 
-  close(): void {
-    this.#cancelMeasurement()
+    return true
   }
 
   #cancelMeasurement(): void {
-    this.#measurementAlarm?.cancel()
-    this.#measurementAlarm = undefined
+    clearTimeout(this.#measurementTimer)
+    this.#measurementTimer = undefined
   }
 
   #measureNat(): void {
@@ -118,7 +129,7 @@ export class ProfileExchange {
     })
   }
 
-  endAttempt(outcome: AttemptOutcome): void {
+  #endAttempt(outcome: AttemptOutcome): void {
     const hasOpened = outcome === 'opened'
     this.#firstOutcome ??= outcome
     this.#hasEverOpened ||= hasOpened
@@ -129,7 +140,7 @@ export class ProfileExchange {
     }
 
     // The measurement that we have put off can no longer slow the attempt down.
-    if (this.#measurementAlarm !== undefined) {
+    if (this.#measurementTimer !== undefined) {
       this.#measureNat()
     }
 
@@ -137,24 +148,29 @@ export class ProfileExchange {
   }
 
   /** Begins the search for the best TURN server, once the connection is known to use TURN. */
-  startTurnChoice(): void {
+  #startTurnChoice(): void {
     const hasStarted = this.#turnChoice.start()
     if (hasStarted) {
       this.#sendProfile()
     }
   }
 
-  receive(profile: Profile): void {
+  receiveProfile(json: string): void {
+    const profile = parseProfile(json)
+    if (profile === undefined) {
+      return this.#negotiation.link.dropped('malformed')
+    }
+
     this.#peerProfile = profile
 
     // A peer that has decided to skip the attempt puts its reason in its profile.
     if (profile.skip !== undefined) {
-      return this.#host.skip(profile.skip)
+      return this.#negotiation.dispatch({ kind: 'skip', reason: profile.skip })
     }
 
     // The peer has begun to choose a TURN server, and needs our scores.
     if (profile.turnScores !== undefined) {
-      this.startTurnChoice()
+      this.#startTurnChoice()
     }
 
     this.#actOnProfiles()
@@ -164,7 +180,7 @@ export class ProfileExchange {
    * If the attempt is expected to fail, ends it, notifies the peer and returns true. Peers that
    * were connected before always try again.
    */
-  tryToSkip(): boolean {
+  #tryToSkip(): boolean {
     if (this.#hasEverOpened) {
       return false
     }
@@ -180,29 +196,29 @@ export class ProfileExchange {
 
     void this.#network.measure() // The next attempt must not rely on an old measurement.
     this.#sendProfile(reason)
-    this.#host.skip(reason)
+    this.#negotiation.dispatch({ kind: 'skip', reason })
 
     return true
   }
 
   /** Takes every step that the two profiles now allow. It is called whenever we learn something. */
   #actOnProfiles(): void {
-    if (this.#host.isAttempting()) {
-      this.tryToSkip()
+    if (this.#negotiation.state === 'attempting') {
+      this.#tryToSkip()
     }
 
     // The outcome of the first attempt goes into the edge's statistics. The reporter ignores it
     // until both profiles are complete, and ignores any repetition after that.
     if (this.#isLeader && this.#firstOutcome !== undefined) {
       const hasOpened = this.#firstOutcome === 'opened'
-      const { connectionId } = this.#link
+      const { connectionId } = this.#negotiation.link
       this.#reportAttempt(this.#network.profile, this.#peerProfile, connectionId, hasOpened)
     }
 
     // A TURN server is chosen once both profiles have the scores and the times of the servers.
     const hasChosenTurn = this.#turnChoice.advance(this.#peerProfile)
-    if (hasChosenTurn && this.#isLeader) {
-      this.#host.onTurnChosen()
+    if (hasChosenTurn && this.#isLeader && this.#negotiation.usesTurn) {
+      this.#negotiation.dispatch({ kind: 'replace', inMs: 0 })
     }
   }
 
@@ -214,7 +230,7 @@ export class ProfileExchange {
 
     // If the peer has an earlier profile, even an empty one must replace it, as it may be outdated.
     if (isUseful || this.#lastSentProfile !== undefined) {
-      this.#link.sendSignal(encodeProfile(profile))
+      this.#negotiation.sendSignal({ kind: 'profile', json: JSON.stringify(profile) })
       this.#lastSentProfile = profile
     }
   }

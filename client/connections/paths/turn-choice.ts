@@ -11,8 +11,9 @@ import {
   type PerServer,
   type Profile,
   serversToTime,
-} from '../../../protocol/core/webrtc/paths/profile.ts'
-import type { IceServers } from './ice-servers.ts'
+} from '../../../protocol/connections/paths/profile.ts'
+import { parseTurnServers, type TurnServer } from '../../../protocol/core/edge/bootstrap.ts'
+import type { IceServers } from '../../core/internals.ts'
 import type { LocalNetwork } from './local-network.ts'
 
 export class TurnChoice {
@@ -36,13 +37,23 @@ export class TurnChoice {
     return this.#turnServer
   }
 
+  /** The ICE servers without any other TURN server than the chosen one, if there is one. */
+  get iceServers(): RTCIceServer[] | undefined {
+    const chosen = this.#turnServers.find(({ host }) => host === this.#turnServer)
+    return chosen && [...this.#servers.stun, chosen.server as RTCIceServer]
+  }
+
+  get #turnServers(): readonly TurnServer[] {
+    return parseTurnServers(this.#servers.credentials?.turnServers)
+  }
+
   forgetServer(): void {
     this.#turnServer = undefined
   }
 
   /** Adds our scores to `profile`. Returns false if they are there, or if there is no choice. */
   start(): boolean {
-    const { turnServers } = this.#servers
+    const turnServers = this.#turnServers
     if (this.profile.turnScores !== undefined || turnServers.length < 2) {
       return false
     }
@@ -72,7 +83,7 @@ export class TurnChoice {
   }
 
   async #timeServers(hosts: readonly string[]): Promise<void> {
-    const servers = this.#servers.turnServers.filter(({ host }) => hosts.includes(host))
+    const servers = this.#turnServers.filter(({ host }) => hosts.includes(host))
     const timings = await Promise.all(
       servers.map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)]),
     )

@@ -5,9 +5,9 @@
 // Both peers have the same two profiles, so they choose the same TURN server. Either may decide to
 // skip the attempt, and then says so in its profile's `skip`.
 
-import { utf8 } from '../../base/bytes.ts'
-import { KIB } from '../../base/units.ts'
-import { isNatType, type NatType, predictOutcome } from './nat.ts'
+import { KIB } from '../../core/base/units.ts'
+import type { SkipReason } from '../../core/webrtc/negotiation/machine.ts'
+import { isNatType, type NatType, predictOutcome } from '../../core/webrtc/paths/nat.ts'
 
 /** How many TURN servers a pair of peers measures. */
 const MEASURED_SERVERS_MAX = 3
@@ -17,11 +17,7 @@ const MEASURED_SERVERS_MAX = 3
  */
 const PROFILE_BYTES_MAX = 16 * KIB
 
-/** The first byte of a signal that carries a profile. */
-export const PROFILE_SIGNAL = 0x46
-
 const SKIP_REASONS = ['udp-blocked', 'symmetric-nats', 'rarely-works'] as const
-export type SkipReason = (typeof SKIP_REASONS)[number]
 
 /** A number for each TURN server, keyed by host. */
 export type PerServer = Readonly<Record<string, number>>
@@ -52,18 +48,13 @@ export interface Profile {
   readonly turnMs?: PerServer | undefined
 }
 
-export function encodeProfile(profile: Profile): Uint8Array {
-  return Uint8Array.of(PROFILE_SIGNAL, ...utf8(JSON.stringify(profile)))
-}
-
 /** Returns undefined if the signal is malformed. Invalid fields are omitted. */
-export function decodeProfile(signal: Uint8Array): Profile | undefined {
-  if (signal.length > PROFILE_BYTES_MAX) {
+export function parseProfile(json: string): Profile | undefined {
+  if (json.length > PROFILE_BYTES_MAX) {
     return undefined
   }
 
   try {
-    const json = new TextDecoder().decode(signal.subarray(1))
     const { nat, site, ticket, isNode, skip, turnScores, turnMs } = JSON.parse(json)
 
     return {

@@ -3,9 +3,8 @@
 // attempts. A *profile* describes the network of one client.
 
 import { ATTEMPT_REPORTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
-import { fetchFromEdge } from '../edge/edge-fetch.ts'
-import type { Edges } from '../edge/edges.ts'
+import { attemptKind, type Profile } from '../../../protocol/connections/paths/profile.ts'
+import type { FeatureHost } from '../../core/index.ts'
 
 export type AttemptReporter = (
   own: Profile,
@@ -19,7 +18,7 @@ export type AttemptReporter = (
  * NAT types and the peer's internet provider. Each kind is reported only once, and an attempt whose
  * kind is unknown, or whose outcome is predictable, is not reported at all.
  */
-export function createAttemptReporter(edges: Edges): AttemptReporter {
+export function createAttemptReporter(host: FeatureHost): AttemptReporter {
   const reportedKinds = new Set<string>()
 
   return (own, peer, peerConnectionId, hasOpened) => {
@@ -39,8 +38,8 @@ export function createAttemptReporter(edges: Edges): AttemptReporter {
     })
 
     const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
-    fetchFromEdge(edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(
-      edges.client.failures.reporter('reporting an attempt'),
-    )
+    host.edge
+      .fetch('v1/attempts', { ...request, isBackground: true })
+      .catch(host.report.failure('reporting an attempt'))
   }
 }

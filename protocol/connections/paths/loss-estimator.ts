@@ -4,7 +4,7 @@
 // Both paths retransmit, so a lost packet shows up as a single late pong. If both pongs are late, a
 // page was busy, and if the next pong is late too, the route has changed. Neither counts as loss.
 
-import type { PathName } from '../../base/traffic.ts'
+import type { PathName } from '../../core/base/traffic.ts'
 
 export const PATHS = ['direct', 'relay'] as const
 
@@ -14,7 +14,7 @@ export type PerPath = Record<PathName, number>
  * A pong whose round trip exceeds the previous one by this margin was probably retransmitted, since
  * TCP and SCTP wait at least this long before they retransmit.
  */
-const RETRANSMITTED_MS = 200
+export const RETRANSMITTED_MS = 200
 /** Approximate number of pings over which the loss rate is averaged. */
 const AVERAGED_PINGS = 32
 

@@ -1,5 +1,5 @@
 // Works around two browser faults that break ICE restarts between Firefox and Chromium.
-// webrtc-path.ts passes session descriptions and candidates through these functions.
+// A call passes its session descriptions and candidates through these functions.
 
 type Description = { readonly sdp: string } | null
 
