@@ -1,0 +1,324 @@
+// Tests the invariants of protocol/core/link/machine.ts through its inputs and effects.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import * as t from '../../../protocol/core/base/basic-codecs.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import { type Lane, PACKET, type Part, type PartOf } from '../../../protocol/core/link/frames.ts'
+import {
+  FRAGMENT_BYTES_MAX,
+  LINK_WINDOW_BYTES,
+  WRAPPED_MESSAGE_BYTES_MAX,
+} from '../../../protocol/core/link/limits.ts'
+import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
+import { cases } from '../../support/cases.ts'
+import { expectReleased } from '../../support/released.ts'
+import { seeded } from '../../support/seeded-random.ts'
+import { LINK } from '../resources.ts'
+import { type Delivery, GOOD_PATH, PATHS, World } from './simulation.ts'
+
+const MINUTE_MS = 60_000
+
+const numbers = (length: number) => Array.from({ length }, (_, index) => index)
+const idOf = ({ data }: Delivery) => new DataView(data.buffer, data.byteOffset).getUint32(0)
+
+/** Side `a` sends numbered messages to side `b`. */
+class Pair extends World {
+  readonly messages: OutgoingMessage[] = []
+  readonly outcomes: (Outcome | undefined)[] = []
+  readonly deliveries: Delivery[] = []
+  /** The fragments that `a` has transmitted. */
+  readonly fragments: PartOf<'fragment'>[] = []
+  decide = (delivery: Delivery) => this.accepts(this.b, delivery)
+
+  constructor(random?: () => number) {
+    super(random)
+    this.opens('relay')
+    this.a.onPart = (part) => part.kind === 'fragment' && this.fragments.push(part)
+    this.b.onDelivery = (delivery) => {
+      this.deliveries.push(delivery)
+      this.decide(delivery)
+    }
+  }
+
+  get delivered(): number[] {
+    return this.deliveries.map(idOf)
+  }
+
+  send(bytes = 4, options: Partial<OutgoingMessage> = {}): void {
+    const id = this.outcomes.push(undefined) - 1
+    const data = new Uint8Array(bytes).fill(id)
+    new DataView(data.buffer).setUint32(0, id)
+
+    const settle = (outcome: Outcome) => {
+      this.outcomes[id] ??= outcome
+    }
+    const message = { lane: 'messages', priority: 'normal', ...options, data, settle } as const
+    this.messages.push(message)
+    this.dispatch(this.a, { kind: 'send', message })
+  }
+
+  rejects({ lane, number, data }: Delivery): void {
+    this.dispatch(this.b, { kind: 'verdict', lane, number, rejection: 'invalid' })
+    this.dispatch(this.b, { kind: 'read', lane, bytes: data.length })
+  }
+
+  /** Gives a side a part that its honest peer has not sent. */
+  forge(part: Part, to = this.b): void {
+    this.dispatch(to, { kind: 'packet', via: 'relay', bytes: t.encode(PACKET, [part]) })
+  }
+}
+
+type Step = (pair: Pair, disturbed: Set<number>) => void
+
+const lane = fc.constantFrom<Lane>('messages', 'streams')
+const size = fc.constantFrom(4, 4, 500, FRAGMENT_BYTES_MAX, 150_000)
+const path = fc.constantFrom(...PATHS)
+
+const sending = fc.tuple(size, lane).map(([bytes, lane]): Step => (pair) => pair.send(bytes, { lane }))
+const waiting = fc.constantFrom(1, 30, 400, 3_000).map((ms): Step => (pair) => pair.after(ms))
+
+/** These excuse the messages that are under way from arriving, but not from the other rules. */
+const disturbing = fc.tuple(fc.constantFrom('cancel', 'a', 'b'), fc.nat()).map(
+  ([what, index]): Step =>
+    (pair, disturbed) => {
+      const id = index % pair.messages.length
+      const message = pair.messages[id]
+
+      if (what !== 'cancel') {
+        pair.outcomes.forEach((outcome, each) => void (outcome ?? disturbed.add(each)))
+        pair.replacesLink(pair[what])
+      } else if (message !== undefined) {
+        disturbed.add(id)
+        pair.dispatch(pair.a, { kind: 'cancel', message })
+      }
+    },
+)
+
+const step = fc.oneof(
+  { weight: 8, arbitrary: sending },
+  { weight: 6, arbitrary: waiting },
+  { weight: 2, arbitrary: path.map((name): Step => (pair) => pair.opens(name)) },
+  { weight: 1, arbitrary: path.map((name): Step => (pair) => pair.breaks(name)) },
+  { weight: 1, arbitrary: disturbing },
+)
+
+const conditions = fc.record({
+  delayMs: fc.nat(300),
+  jitterMs: fc.constantFrom(0, 50, 2_000),
+  loss: fc.constantFrom(0, 0.1, 0.4),
+  repeat: fc.constantFrom(0, 0.3),
+})
+
+function checkSchedule(pair: Pair, steps: readonly Step[]): void {
+  const isInvalid = (id: number) => id % 5 === 4
+  const disturbed = new Set<number>()
+  pair.decide = (each) => (isInvalid(idOf(each)) ? pair.rejects(each) : pair.accepts(pair.b, each))
+
+  for (const each of steps) {
+    each(pair, disturbed)
+  }
+
+  pair.conditions = { relay: GOOD_PATH, direct: GOOD_PATH }
+  pair.opens('relay')
+  pair.after(2 * MINUTE_MS)
+
+  const lastOfLane = new Map<Lane, number>()
+  for (const delivery of pair.deliveries) {
+    const id = idOf(delivery)
+    expect(id).toBeGreaterThan(lastOfLane.get(delivery.lane) ?? -1)
+    expect(Buffer.compare(delivery.data, pair.messages[id]!.data)).toBe(0)
+    lastOfLane.set(delivery.lane, id)
+  }
+
+  for (const [id, outcome] of pair.outcomes.entries()) {
+    const isAcknowledged = outcome === 'relay' || outcome === 'direct'
+
+    if (isAcknowledged || !disturbed.has(id)) {
+      expect(pair.delivered).toContain(id)
+      expect(isAcknowledged || outcome).toBe(isInvalid(id) ? 'invalid' : true)
+    }
+  }
+
+  expectReleased(pair.a.machine, LINK)
+  expectReleased(pair.b.machine, LINK)
+  expect(pair.b.drops).toEqual([])
+}
+
+describe('over carriers that lose, repeat and reorder', () => {
+  it('each message arrives once and in order, and its sender learns the true outcome', () => {
+    const steps = fc.array(step, { maxLength: 60, size: 'max' })
+
+    fc.assert(
+      fc.property(fc.nat(), conditions, conditions, steps, (seed, relay, direct, schedule) => {
+        const pair = new Pair(seeded(seed))
+        pair.conditions = { relay, direct }
+        checkSchedule(pair, schedule)
+      }),
+      { numRuns: cases(300) },
+    )
+  }, 60_000)
+
+  it('no datagram arrives twice, even on a later link', () => {
+    const pair = new Pair(seeded(1))
+    pair.conditions.relay = { delayMs: 20, jitterMs: 500, loss: 0, repeat: 1 }
+
+    for (const number of numbers(200)) {
+      pair.dispatch(pair.a, { kind: 'datagram', data: Uint8Array.of(number) })
+      pair.replacesLink(number % 2 === 0 ? pair.a : pair.b)
+    }
+
+    pair.after(MINUTE_MS)
+    const received = pair.b.datagrams.map(([number]) => number)
+    expect(received.length).toBeGreaterThan(50)
+    expect(new Set(received).size).toBe(received.length)
+  })
+
+  it('a critical message arrives in the time of the relay if the direct carrier has just died', () => {
+    const pair = new Pair()
+    pair.opens('direct')
+    pair.conditions.direct = { ...GOOD_PATH, loss: 1 }
+
+    pair.send(4, { priority: 'critical' })
+    pair.after(GOOD_PATH.delayMs)
+    expect(pair.delivered).toEqual([0])
+  })
+})
+
+describe('a receiver that is merely slow', () => {
+  it.each(['its carrier', 'its verdict'])('gets nothing twice if %s takes 20 seconds', (what) => {
+    const pair = new Pair()
+    pair.conditions.relay = { ...GOOD_PATH, delayMs: what === 'its carrier' ? 20_000 : 20 }
+    pair.decide = () => {}
+
+    for (const _ of numbers(20)) {
+      pair.send()
+      pair.after(1_000)
+    }
+
+    pair.after(MINUTE_MS)
+    expect(pair.outcomes).toEqual(Array(20).fill(undefined))
+
+    for (const delivery of pair.deliveries) {
+      pair.accepts(pair.b, delivery)
+    }
+
+    pair.after(MINUTE_MS)
+    expect(pair.outcomes).toEqual(Array(20).fill('relay'))
+    expect(pair.fragments).toHaveLength(20)
+  })
+
+  it('stops only that lane at its window, which reopens even if that news is lost', () => {
+    const pair = new Pair()
+    pair.decide = ({ lane, number }) =>
+      pair.dispatch(pair.b, { kind: 'verdict', lane, number, rejection: undefined })
+
+    for (const _ of numbers(60)) {
+      pair.send(50_000)
+    }
+
+    pair.send(4, { lane: 'replies' })
+    pair.after(MINUTE_MS)
+    expect(pair.delivered).toContain(60)
+    expect(pair.deliveries.length * 50_000).toBeLessThan(LINK_WINDOW_BYTES + 150_000)
+
+    pair.conditions.relay = { ...GOOD_PATH, loss: 1 }
+    for (const delivery of pair.deliveries) {
+      pair.accepts(pair.b, delivery)
+    }
+
+    pair.conditions.relay = GOOD_PATH
+    pair.after(MINUTE_MS)
+    expect(pair.outcomes).toEqual(Array(61).fill('relay'))
+  })
+})
+
+it('reports more rejections than fit into one acknowledgement', () => {
+  const pair = new Pair()
+  pair.decide = () => {}
+
+  for (const _ of numbers(1_200)) {
+    pair.send()
+  }
+
+  pair.after(100)
+  for (const delivery of pair.deliveries.toReversed()) {
+    pair.rejects(delivery)
+  }
+
+  pair.after(MINUTE_MS)
+  expect(pair.outcomes).toEqual(Array(1_200).fill('invalid'))
+})
+
+it("sends not another byte of a room's withdrawn messages, and delivers the others", () => {
+  const pair = new Pair()
+  pair.conditions.relay = { ...GOOD_PATH, loss: 1 }
+
+  for (const room of ['lobby', 'vault', 'lobby', 'vault', 'vault', 'lobby']) {
+    pair.send(room === 'vault' ? 1.5 * MIB : 4, { room })
+  }
+
+  pair.dispatch(pair.a, { kind: 'withdraw', rooms: ['vault'] })
+  pair.fragments.length = 0
+  pair.conditions.relay = GOOD_PATH
+  pair.after(MINUTE_MS)
+
+  expect(pair.fragments.filter(({ data }) => data.length > 4)).toHaveLength(0)
+  expect(pair.delivered).toEqual([0, 2, 5])
+  expect(pair.outcomes).toEqual(['relay', 'withdrawn', 'relay', 'withdrawn', 'withdrawn', 'relay'])
+})
+
+describe('a hostile endpoint', () => {
+  const data = new Uint8Array(FRAGMENT_BYTES_MAX)
+  const fragment = (number: number, place: PartOf<'fragment'>['place'], base = 0) =>
+    ({ kind: 'fragment', lane: 'messages', base, number, place, data }) as const
+
+  it('cannot make us keep more than a window behind a gap', () => {
+    const pair = new Pair()
+    for (const number of numbers(100)) {
+      pair.forge(fragment(number + 1, 'only'))
+    }
+
+    pair.forge(fragment(0, 'only'))
+    expect(pair.deliveries.length).toBe(1 + Math.floor(LINK_WINDOW_BYTES / data.length))
+    expect(new Set(pair.b.drops)).toEqual(new Set(['over-window']))
+  })
+
+  it('cannot make us keep more unread messages by moving its base', () => {
+    const pair = new Pair()
+    pair.decide = () => {}
+
+    for (const number of numbers(400)) {
+      pair.forge(fragment(2 * number, 'only', 2 * number))
+    }
+
+    const unreadBytes = (pair.deliveries.length - 1) * data.length
+    expect(unreadBytes).toBeLessThan(WRAPPED_MESSAGE_BYTES_MAX + 2 * LINK_WINDOW_BYTES)
+  })
+
+  it('cannot deliver a message that is too large, or that lacks its beginning', () => {
+    const pair = new Pair()
+    const count = Math.ceil(WRAPPED_MESSAGE_BYTES_MAX / data.length)
+
+    for (const number of numbers(count + 2)) {
+      pair.forge(fragment(number, number === 0 ? 'first' : number < count ? 'middle' : 'last'))
+    }
+
+    expect(pair.deliveries).toHaveLength(0)
+  })
+
+  it('settles nothing by acknowledging what was never sent, and gets no larger window', () => {
+    const pair = new Pair()
+    pair.conditions.relay = { ...GOOD_PATH, loss: 1 }
+    pair.send(3 * LINK_WINDOW_BYTES)
+
+    const first = pair.fragments[0]!.number
+    for (const unsettled of [first + 1_000, first]) {
+      const ack = { missing: unsettled, unsettled, windowBytes: 2 ** 31, token: 0, rejected: [] }
+      pair.forge({ kind: 'ack', lane: 'messages', ...ack }, pair.a)
+    }
+
+    expect(pair.outcomes).toEqual([undefined])
+    expect(pair.a.machine.unsettledBytes).toBeLessThanOrEqual(LINK_WINDOW_BYTES)
+  })
+})
