@@ -174,7 +174,7 @@ export class OutgoingLane {
       )
     }
 
-    this.#windowBytes = ack.windowBytes
+    this.#windowBytes = Math.min(ack.windowBytes, LINK_WINDOW_BYTES)
     return newest?.via === via && !newest.wasInDoubt ? nowMs - newest.sentAtMs : undefined
   }
 
