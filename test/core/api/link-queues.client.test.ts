@@ -94,7 +94,7 @@ describe('the signal of a request’s listener', () => {
     const { links } = getClient(clients[1])
 
     // Skips the grace period.
-    links.end(links.all.get(clients[0].connectionId)!)
+    links.end(links.findRecipient(clients[0].id, 'send')!)
 
     expect(await Promise.all(asking)).toEqual(['closed', 'peer-unreachable'])
     expect(signals.map(({ reason }) => reason?.code)).toEqual(['closed', 'peer-unreachable'])

@@ -87,7 +87,7 @@ describe('cryptography in Chromium', () => {
       )
 
       // A comparison stops early when it fails, so the count confirms that all checks ran.
-      expect(found).toEqual({ wrong: [], checks: 5 })
+      expect(found).toEqual({ wrong: [], checks: 6 })
     },
   )
 

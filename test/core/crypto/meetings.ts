@@ -20,6 +20,7 @@ export async function compareMeetings(one: Suite, other: Suite, findings: Findin
   await sendBothWays('hello')
 
   bob.replaceCard()
+  findings.holds('a new card outdates the key', bobs.keys.isOutdated)
   await exchange(bobs, adas)
   findings.holds('a new card brings a new key', !bobs.keys.isOutdated)
   await sendBothWays('under a fresh key')

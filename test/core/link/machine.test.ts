@@ -119,6 +119,10 @@ function checkSchedule(pair: Pair, steps: readonly Step[]): void {
     each(pair, disturbed)
   }
 
+  // These tell the receiver to forget the fragments of an ended link.
+  pair.send(4, { lane: 'messages' })
+  pair.send(4, { lane: 'streams' })
+
   pair.conditions = { relay: GOOD_PATH, direct: GOOD_PATH }
   pair.opens('relay')
   pair.after(2 * MINUTE_MS)
