@@ -268,12 +268,14 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     listener(event)
   }
 
-  await expect(eve.channel('dm').send('I am Bob', { to: ada.id })).rejects.toThrow()
+  await eve.channel('dm').send('I am Bob', { to: ada.id })
   const answer = await ada
     .channel('dm')
-    .request('secret', { to: { userId: bobId } })
+    .request('secret', { to: { userId: bobId }, timeoutMs: 1_000 })
     .catch(({ code }) => code)
-  expect([answer, received]).toEqual(['peer-unreachable', []])
+  expect(answer).toBe('timeout')
+  expect(received).toEqual([['I am Bob', room.peers[0]?.userId]])
+  expect(room.peers[0]?.userId).not.toBe(bobId)
 })
 
 it('shares its pins with the other clients of a directory in Node', async () => {

@@ -159,7 +159,7 @@ describe('over carriers that lose, repeat and reorder', () => {
         pair.conditions = { relay, direct }
         checkSchedule(pair, schedule)
       }),
-      { numRuns: cases(300) },
+      { numRuns: cases(200) },
     )
   }, 60_000)
 

@@ -143,7 +143,14 @@ it('a newcomer in a small room cannot read a recording of what was sent before',
 it('clients replace their cards after a day, without a leave or a lost message', async () => {
   const ada = await join(team, 'ada')
   const bob = await join(team, 'bob')
+
+  // Sleeping through most of the day saves simulating its pings.
+  await team.advance(SECOND)
+  ada.device.sleep(CARD_LIFETIME_MS - 5 * MINUTE)
+  bob.device.sleep(CARD_LIFETIME_MS - 5 * MINUTE)
   await team.advance(CARD_LIFETIME_MS - 10 * SECOND)
+  ada.events.length = 0
+  bob.events.length = 0
 
   const cardNumbers = () => [ada, bob].map((member) => clientOf(member).links.ownKeys.cardNumber)
   expect(cardNumbers()).toEqual([1, 1])
@@ -158,7 +165,7 @@ it('clients replace their cards after a day, without a leave or a lost message',
   await team.advance(SECOND)
   expect(cardNumbers()).toEqual([2, 2])
   expect([ada.received, bob.received]).toEqual([numbers(200), numbers(200)])
-  expect([ada.events, bob.events].flat().filter((event) => !event.startsWith('join'))).toEqual([])
+  expect([ada.events, bob.events]).toEqual([[], []])
 
   // Bob has forgotten the key of Ada's first frames.
   atBob.inject(...atBob.recording.slice(0, 10))
