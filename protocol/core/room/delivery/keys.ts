@@ -169,10 +169,11 @@ export class RoomKeys<Member extends KeyHolder> {
     }
 
     if (member !== undefined) {
+      // Its requests go first, because unpinning serves the open ones, with keys made after its leave.
+      this.#requests.delete(member)
       this.#pin(member, 'messages', undefined)
       this.#members.delete(member)
       this.#inUse.delete(member)
-      this.#requests.delete(member)
       this.#own = undefined
     }
   }

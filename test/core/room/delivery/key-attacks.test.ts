@@ -1,0 +1,81 @@
+// Hostile members against the keys of a large room. proofs/room-keys.pv has the rules about who gets
+// a key. These tests cover the order of steps and the limits, which the model leaves out.
+
+import { expect, it } from 'vitest'
+import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import type { Grant } from '../../../../protocol/core/room/delivery/frames.ts'
+import {
+  FORMER_HOLDER_MS,
+  type KeyHolder,
+  type KeyMessage,
+  RoomKeys,
+} from '../../../../protocol/core/room/delivery/keys.ts'
+import { fixedSuite } from '../../crypto/golden.ts'
+import { hmac, sha256, uint } from '../../crypto/node-crypto.ts'
+
+const JOINED_AT_MS = 100
+
+const createMember = (connectionId: string): KeyHolder => ({ connectionId, sinceMs: JOINED_AT_MS })
+const [ada, mallory] = [createMember('ada'), createMember('mallory')]
+
+/** Our keys, in a room with Ada, Mallory and ten others. We are the oldest member. */
+function enterLargeRoom() {
+  const clock = { nowMs: 0, sinceMs: 1 }
+  const sent: { to: KeyHolder; message: KeyMessage }[] = []
+
+  const keys = new RoomKeys<KeyHolder>({
+    suite: fixedSuite('key attacks'),
+    random: () => 0,
+    connectionId: 'own',
+    sinceMs: () => clock.sinceMs,
+    nowMs: () => clock.nowMs,
+    isReachable: () => true,
+    send: async (to, message) => sent.push({ to, message }) > 0,
+    onWaiting() {},
+  })
+
+  for (const member of [ada, mallory, ...[...'0123456789'].map(createMember)]) {
+    keys.add(member)
+  }
+
+  return {
+    keys,
+    clock,
+    give: (from: KeyHolder, grants: readonly Grant[]) =>
+      keys.receive(from, { kind: 'keys', refused: [], grants }),
+    refuse: (from: KeyHolder, id: string) =>
+      keys.receive(from, { kind: 'keys', refused: [id], grants: [] }),
+    ask: (from: KeyHolder, ids: readonly string[]) =>
+      keys.receive(from, { kind: 'keysWanted', isFromSender: false, ids }),
+    grantsTo: (member: KeyHolder) =>
+      sent.flatMap(({ to, message }) =>
+        to === member && message.kind === 'keys' ? message.grants : [],
+      ),
+  }
+}
+
+/** A key that another member has made. It is shared, unless it names readers. */
+function createKey(name: string, { madeAtMs = JOINED_AT_MS, readers = [] }: Partial<Grant> = {}) {
+  const secret = new Uint8Array(sha256(name))
+  const presencePart = hmac(secret, 'waypost/1 room presence part')
+  const id = hmac(presencePart, 'waypost/1 room key id', uint(8, madeAtMs), JSON.stringify(readers))
+
+  const grant: Grant = { isWhole: true, secret, madeAtMs, usableMs: 400_000, readers }
+  return { id: toBase64url(id.subarray(0, 16)), grant }
+}
+
+it('does not answer the open request of a member whom it is removing', async () => {
+  const { keys, give, ask, grantsTo } = enterLargeRoom()
+  const before = createKey('before')
+  await give(ada, [before.grant])
+  await keys.find(before.id, mallory, 'messages')
+
+  // The key that was made because of the ban has overtaken the edge's news of it.
+  const bannedAtMs = JOINED_AT_MS + 1
+  const after = createKey('after', { madeAtMs: bannedAtMs })
+  await give(ada, [after.grant])
+  await ask(mallory, [after.id])
+  keys.remove(mallory, bannedAtMs, { isBanned: true })
+
+  expect(grantsTo(mallory)).toEqual([])
+})
