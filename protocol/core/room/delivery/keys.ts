@@ -128,6 +128,7 @@ export class RoomKeys<Member extends KeyHolder> {
   /** What members have asked for that we could not give them yet. */
   readonly #requests = new Map<Member, Set<string>>()
   #isAskingScheduled = false
+  #isClosed = false
 
   constructor(host: KeysHost<Member>) {
     this.#host = host
@@ -210,8 +211,12 @@ export class RoomKeys<Member extends KeyHolder> {
         return undefined
       }
 
+      // If we were waiting for another member that named this key, its failure is not the sender's.
+      const isWishOfOther = (this.#wishes.get(id)?.sender ?? sender) !== sender
       key = await this.#wishFor(id, sender)
-      if (key === undefined) {
+
+      const mayTryAgain = isWishOfOther && this.#members.has(sender) && !this.#isClosed
+      if (key === undefined && !mayTryAgain) {
         return undefined
       }
     }
@@ -457,6 +462,8 @@ export class RoomKeys<Member extends KeyHolder> {
 
   /** Ends all waits, because the room has closed. */
   close(): void {
+    this.#isClosed = true
+
     for (const id of this.#wishes.keys()) {
       if (id !== FRESH) {
         this.#fulfil(id, undefined)

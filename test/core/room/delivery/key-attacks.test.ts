@@ -79,3 +79,26 @@ it('does not answer the open request of a member whom it is removing', async () 
 
   expect(grantsTo(mallory)).toEqual([])
 })
+
+it("does not let a member suppress another's frame by refusing its key", async () => {
+  const { keys, give, refuse } = enterLargeRoom()
+  const { id, grant } = createKey('of Ada')
+
+  const forMallory = keys.find(id, mallory, 'messages')
+  const forAda = keys.find(id, ada, 'messages')
+  await refuse(mallory, id)
+  expect(await forMallory).toBeUndefined()
+
+  await give(ada, [grant])
+  expect((await forAda)?.id).toBe(id)
+})
+
+it('ends the waits of all senders for a key when the room closes', async () => {
+  const { keys } = enterLargeRoom()
+  const { id } = createKey('lost')
+
+  const waits = [mallory, ada].map((sender) => keys.find(id, sender, 'messages'))
+  keys.close()
+
+  expect(await Promise.all(waits)).toEqual([undefined, undefined])
+})
