@@ -239,7 +239,7 @@ export class RoomTransport {
   /** Call this with true after entering the room, and after the edge has dropped a message. */
   setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
-    this.#keys.see(this.#room.connection.machine.welcome?.sinceMs ?? 0)
+    this.#keys.onEntered()
     this.#outbox.setOnline(isOnline)
     this.#renewOwnKeySoon()
   }

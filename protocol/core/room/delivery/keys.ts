@@ -121,6 +121,7 @@ export class RoomKeys<Member extends KeyHolder> {
 
   #own: { readonly key: Promise<RoomKey>; readonly expiresAtMs: number } | undefined
   #shared: RoomKey | undefined
+  #enteredAtMs = 0
   /** The recent leaves and bans, each with the time until which an older key may still be used. */
   #leaves: { readonly atMs: number; readonly untilMs: number }[] = []
 
@@ -148,6 +149,20 @@ export class RoomKeys<Member extends KeyHolder> {
     this.seenAtMs = Math.max(this.seenAtMs, atMs)
   }
 
+  /**
+   * Call this when the edge has welcomed us. If it counts us as new, others may have come and gone
+   * unseen, so we give up our shared key as after a leave.
+   */
+  onEntered(): void {
+    const sinceMs = this.#host.sinceMs()
+    if (sinceMs !== this.#enteredAtMs) {
+      this.#endSharedBy(this.#host.nowMs() + FORMER_HOLDER_MS)
+    }
+
+    this.#enteredAtMs = sinceMs
+    this.see(sinceMs)
+  }
+
   add(member: Member): void {
     this.see(member.sinceMs)
     this.#members.add(member)
@@ -164,10 +179,7 @@ export class RoomKeys<Member extends KeyHolder> {
     const lastOver = this.#leaves.findLast((leave) => leave.untilMs <= nowMs)
     this.#leaves = this.#leaves.filter((leave) => leave.untilMs > nowMs || leave === lastOver)
     this.#leaves.push({ atMs: this.seenAtMs, untilMs })
-
-    if (this.#shared !== undefined) {
-      this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, untilMs)
-    }
+    this.#endSharedBy(untilMs)
 
     if (member !== undefined) {
       // Its requests go first, because unpinning serves the open ones, with keys made after its leave.
@@ -176,6 +188,12 @@ export class RoomKeys<Member extends KeyHolder> {
       this.#members.delete(member)
       this.#inUse.delete(member)
       this.#own = undefined
+    }
+  }
+
+  #endSharedBy(atMs: number): void {
+    if (this.#shared !== undefined) {
+      this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, atMs)
     }
   }
 
@@ -311,10 +329,7 @@ export class RoomKeys<Member extends KeyHolder> {
     const isShared = key.readers.length === 0 && key.secret !== undefined
     if (isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)) {
       // The one that it replaces is no longer ours to pass on for sending.
-      if (this.#shared !== undefined) {
-        this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, nowMs)
-      }
-
+      this.#endSharedBy(nowMs)
       this.#shared = key
       this.#fulfil(FRESH, key)
     }

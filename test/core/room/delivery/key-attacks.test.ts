@@ -102,3 +102,19 @@ it('ends the waits of all senders for a key when the room closes', async () => {
 
   expect(await Promise.all(waits)).toEqual([undefined, undefined])
 })
+
+it('soon replaces its shared key after an absence in which it may have missed a leave', async () => {
+  const { keys, clock } = enterLargeRoom()
+  keys.onEntered()
+  const before = await keys.forSending('messages')
+
+  // The edge has resumed our stay, and so has told us of every leave.
+  keys.onEntered()
+  clock.nowMs += FORMER_HOLDER_MS
+  expect((await keys.forSending('messages')).id).toBe(before.id)
+
+  clock.sinceMs++
+  keys.onEntered()
+  clock.nowMs += FORMER_HOLDER_MS
+  expect((await keys.forSending('messages')).id).not.toBe(before.id)
+})
