@@ -320,14 +320,17 @@ export class RoomKeys<Member extends KeyHolder> {
     const deadlines = laterLeaves.map(({ untilMs }) => Math.max(untilMs, nowMs))
     key.expiresAtMs = Math.min(nowMs + Math.min(usableMs, SHARED_LIFETIME_MS), ...deadlines)
 
-    if (this.#known.size < KNOWN_KEYS_MAX || this.#wishes.has(key.id) || key.readers.length === 0) {
-      this.#known.set(key.id, key)
+    const isShared = key.readers.length === 0 && key.secret !== undefined
+    const isFresher = isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)
+    const isWanted = this.#wishes.has(key.id) || (isFresher && this.#wishes.has(FRESH))
+    if (!isWanted && this.#known.size >= KNOWN_KEYS_MAX) {
+      return key
     }
 
+    this.#known.set(key.id, key)
     this.#fulfil(key.id, key)
 
-    const isShared = key.readers.length === 0 && key.secret !== undefined
-    if (isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)) {
+    if (isFresher) {
       // The one that it replaces is no longer ours to pass on for sending.
       this.#endSharedBy(nowMs)
       this.#shared = key
@@ -367,7 +370,9 @@ export class RoomKeys<Member extends KeyHolder> {
       return this.#answer(from, message)
     }
 
-    const grants = message.grants.slice(0, REQUEST_IDS_MAX)
+    const grants = message.grants
+      .slice(0, REQUEST_IDS_MAX)
+      .filter(({ readers }) => readers.length <= SMALL_ROOM_PEERS_MAX)
     await Promise.all(grants.map((grant) => this.#accept(from, grant)))
 
     for (const id of message.refused) {

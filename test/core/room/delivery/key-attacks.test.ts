@@ -118,3 +118,32 @@ it('soon replaces its shared key after an absence in which it may have missed a 
   clock.nowMs += FORMER_HOLDER_MS
   expect((await keys.forSending('messages')).id).not.toBe(before.id)
 })
+
+it('keeps only so many keys that it has not asked for, and still gets those that it needs', async () => {
+  const { keys, give, ask, grantsTo } = enterLargeRoom()
+  const flood = Array.from({ length: 5_000 }, (_, at) => createKey(`flood ${at}`).grant)
+  for (let at = 0; at < flood.length; at += 1_000) {
+    const grants = flood.slice(at, at + 1_000).map((grant) => ({ ...grant, usableMs: 0 }))
+    await give(mallory, grants)
+  }
+
+  const surplus = createKey('surplus')
+  await give(mallory, [surplus.grant])
+  await ask(ada, [surplus.id])
+  expect(grantsTo(ada)).toEqual([])
+
+  const ownChoice = await keys.forSending('messages')
+  await ask(ada, [ownChoice.id])
+  expect(ownChoice.id).not.toBe(surplus.id)
+  expect(grantsTo(ada)).toHaveLength(1)
+})
+
+it('ignores a key with more readers than a small room has members', async () => {
+  const { give, ask, grantsTo } = enterLargeRoom()
+  const { id, grant } = createKey('bloated', { readers: ['ada', ...'0123456789'] })
+
+  await give(mallory, [grant])
+  await ask(ada, [id])
+
+  expect(grantsTo(ada)).toEqual([])
+})
