@@ -124,7 +124,7 @@ export class OwnKeys {
 export interface KeyStep {
   /** Send these back on the carrier that it came from. */
   readonly replies: readonly Uint8Array[]
-  /** True if it was authentic and we had not seen it before, which nobody else can bring about. */
+  /** True for a new key, which only the endpoint can have made for us. Anyone can replay a card. */
   readonly isNews?: boolean
   /** True if the endpoint has been lacking our key, and so could not open what we have sent. */
   readonly wasLacking?: boolean
@@ -179,9 +179,9 @@ export class PairKeys {
     }
 
     const hadKey = this.canSeal
-    const isNews = card.cardNumber > (this.#outgoing?.cardNumber ?? 0)
+    const isNewCard = card.cardNumber > (this.#outgoing?.cardNumber ?? 0)
     const [problem, ownCard] = await Promise.all([
-      isNews ? this.#makeKeyFor(card) : undefined,
+      isNewCard ? this.#makeKeyFor(card) : undefined,
       wants === 'both' ? this.#own.cardFrame('nothing') : undefined,
     ])
 
@@ -189,11 +189,11 @@ export class PairKeys {
       return problem
     }
 
-    const wantsKey = isNews || wants !== 'nothing'
+    const wantsKey = isNewCard || wants !== 'nothing'
     const replies = [ownCard, wantsKey ? this.#outgoing?.frame : undefined]
     const wasLacking = hadKey && wantsKey
 
-    return { replies: replies.filter((frame) => frame !== undefined), isNews, wasLacking }
+    return { replies: replies.filter((frame) => frame !== undefined), wasLacking }
   }
 
   async receiveKey(frame: FrameOf<'key'>): Promise<KeyStep | DropReason> {
