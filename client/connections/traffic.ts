@@ -134,7 +134,7 @@ export class Traffic {
 
   /**
    * Tells a peer our download limit, if we have one. A peer that is not reachable yet is skipped,
-   * so that the announcement does not start a handshake.
+   * so that the announcement does not start an exchange of keys.
    */
   announceLimit(to: Endpoint): void {
     if (this.#machine.isDownloadLimited && getLinks(this.#host).find(to)?.isReachable) {

@@ -26,8 +26,8 @@ import type { ConnectionSettings } from './settings.ts'
 /** The interval between offers, and between probes. */
 export const CIRCUIT_TICK_MS = 1_000
 /**
- * A forwarder has failed if a probe is unanswered for this long. That leaves time for a new
- * handshake with three attempts.
+ * A forwarder has failed if a probe is unanswered for this long. That leaves time to ask for the
+ * link's keys three times.
  */
 export const CIRCUIT_PROBE_TIMEOUT_MS = 8_000
 /** An offer expires unless it is repeated within this time. */

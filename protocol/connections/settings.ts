@@ -45,8 +45,8 @@ export const CHOICES = {
   /** With `auto`, critical messages take two paths, unless the upload is slow. */
   redundancy: ['auto', 'off'],
   /**
-   * Whether unreliable messages are repeated on a lossy direct path. Both peers must turn it on,
-   * and a slow upload turns it off.
+   * Whether unreliable messages of up to 300 bytes are sent three times on a direct path. A slow
+   * upload turns it off.
    */
   errorCorrection: ['off', 'on'],
 } as const

@@ -33,7 +33,6 @@ describe('the connection frame codec', () => {
     { kind: 'limit', isLive: false, kbps: 500 },
     { kind: 'keepOpen', isNeeded: true },
     { kind: 'forward', content: 'record', peer, bytes },
-    { kind: 'signal', bytes },
     { kind: 'forwarded', content: 'closed', peer, bytes },
     {
       kind: 'topology',

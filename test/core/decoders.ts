@@ -41,7 +41,6 @@ import { readPathMessage } from '../../protocol/core/session/handshake/path-join
 import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import { readHeader } from '../../protocol/core/session/records/layout.ts'
 import { decodeStreams } from '../../protocol/core/streams/frames.ts'
-import { decodeProfile } from '../../protocol/core/webrtc/paths/profile.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
@@ -101,7 +100,6 @@ export const decoders: Decoders = {
   },
   'protocol/core/session/records/layout.ts': { readHeader },
   'protocol/core/streams/frames.ts': { decodeStreams },
-  'protocol/core/webrtc/paths/profile.ts': { decodeProfile },
   'client/core/base/deflate.ts': {
     decompress: rejectingWith(
       (error) => 'code' in error || error.message.includes('size limit'),

@@ -98,25 +98,18 @@ describe('clients that send reports', () => {
 
 it('counts only the application’s messages as failed once their recipient has left', async () => {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const { all, counts } = getClient(clients[0]!).links
-  const link = [...all.values()][0]!
+  const { links } = getClient(clients[0]!)
+  const link = [...links.all.values()][0]!
   await clients[1]!.close()
   await expect.poll(() => rooms[0]!.peers).toEqual([])
-  const failuresOn = async (lane: 'service' | 'messages') => {
-    const before = counts.failed
-    const sending = link.send(lane, new Uint8Array(1))
-    link.abandon()
-    expect(await codeOf(sending)).toBe('peer-unreachable')
 
-    return counts.failed - before
-  }
+  const before = links.counts.failed
+  const lanes = ['service', 'messages'] as const
+  const codes = Promise.all(lanes.map((lane) => codeOf(link.send(lane, new Uint8Array(1)))))
+  links.end(link)
 
-  expect(await failuresOn('service')).toBe(0)
-  expect(await failuresOn('messages')).toBe(1)
-
-  // Pretend that the peer has only lost its connection.
-  link.onDeparted({ name: 'another room' } as never, link, 'timeout')
-  expect(await failuresOn('service')).toBe(1)
+  expect(await codes).toEqual(['peer-unreachable', 'peer-unreachable'])
+  expect(links.counts.failed - before).toBe(1)
 })
 
 it('a client asks for the reporting period again if the edge has not answered', async () => {

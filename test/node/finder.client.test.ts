@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import dns from 'node:dns/promises'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, connect } from 'node:net'
 import makeDnsSocket from 'multicast-dns'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint } from '../../client/core/base/endpoint.ts'
@@ -12,6 +12,7 @@ import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
 import { requireDht } from '../../client/dht/index.ts'
 import type { Waypost } from '../../client/index.ts'
+import { FrameSocket } from '../../client/node/frame-socket.ts'
 import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
@@ -291,6 +292,30 @@ it("does not deliver a linked peer's messages to a stranger that claims its id",
   await areDirect('tcp', alice.waypost, bob.waypost)
   await intrude(alice.waypost, name, bob.waypost)
   expect(await viaBetween(alice.waypost, bob.waypost)).toBe('direct')
+})
+
+it('links to a peer although an impostor has claimed its ids first, and floods us with cards', async () => {
+  const name = randomUUID()
+  const alice = await member(name)
+  const bob = await openNode(NO_EDGE, { webrtc: false })
+  const { bytes, session } = getFeatureHost(bob, 'node').self
+
+  const port = nodeStatus(alice.waypost).port ?? 0
+  const impostor = new FrameSocket(connect({ host: '127.0.0.1', localAddress: '127.0.0.2', port }))
+  onTestFinished(() => impostor.close())
+  impostor.raiseFrameSizeLimit()
+  impostor.send('introduction', Buffer.concat([new GroupKey('default', name).tag, bytes, session]))
+
+  const bogusCard = Uint8Array.of(0x30, 0)
+  const flood = setInterval(() => impostor.send('control', bogusCard), 2)
+  onTestFinished(() => clearInterval(flood))
+  await expect.poll(() => reportOf(alice.waypost).drops['rate-limited']).toBeGreaterThan(0)
+
+  findPeers(bob, name, { mdns: false, edge: false, list: [addressOf(alice.waypost)] })
+  await areDirect('tcp', alice.waypost, bob)
+
+  // Bob did not have to wait until the impostor's socket had timed out.
+  expect(impostor.tcp.destroyed).toBe(false)
 })
 
 it('reports only a few addresses, and no system ports, when one host floods it over mDNS', async () => {

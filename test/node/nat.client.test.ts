@@ -103,14 +103,12 @@ it('checks at most 16 ports of an address that a peer claims, however the peer s
   const candidate = (host: string, port: number) => `candidate:1 1 UDP 1 ${host} ${port} typ srflx`
 
   for (let port = 2_000; port < 2_100; port++) {
-    peer.addCandidates(
-      ['203.0.113.1', '::ffff:203.0.113.1', '::FFFF:cb00:7101'].map((host) =>
-        candidate(host, port),
-      ),
-    )
+    for (const host of ['203.0.113.1', '::ffff:203.0.113.1', '::FFFF:cb00:7101']) {
+      peer.addCandidate(candidate(host, port))
+    }
   }
 
   expect(checked).toHaveLength(16)
-  peer.addCandidates([candidate('203.0.113.2', 2_000)])
+  peer.addCandidate(candidate('203.0.113.2', 2_000))
   expect(checked).toHaveLength(17)
 })

@@ -7,6 +7,7 @@ import { connect as connectTcp, Server, type Socket } from 'node:net'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
 import { getFeatureHost, nowMs } from '../../client/core/index.ts'
+import { getClient } from '../../client/core/client.ts'
 import { getLinks } from '../../client/core/internals.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
@@ -78,7 +79,17 @@ it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval a
 
   const links = getLinks(getFeatureHost(ada, 'test'))
   links.holdWhile(() => true)
-  const silentMs = () => nowMs() - (links.all[0]?.directAliveAtMs ?? Number.NaN)
+
+  const { counts } = getClient(ada).links
+  let last = { bytes: 0, atMs: 0 }
+  const silentMs = () => {
+    if (counts.sentBytes !== last.bytes) {
+      last = { bytes: counts.sentBytes, atMs: nowMs() }
+    }
+
+    return nowMs() - last.atMs
+  }
+
   await expect.poll(silentMs).toBeGreaterThan(5_000)
   await configure(ada, { pingIntervalMs: 500 })
   await expect.poll(silentMs).toBeLessThan(2_000)

@@ -112,10 +112,12 @@ describe('two pages', () => {
     const room = newRoom()
     const requests: string[] = []
     alice.page.on('request', (request) => requests.push(request.url()))
-    await alice.joins(edge.url, room)
+
+    // The feature `connections` would make another offer, to detect the NAT.
+    await alice.joins(edge.url, room, { features: [] })
     await expect.poll(() => requests.join(), { timeout: 4_000 }).toContain('v1/bootstrap')
 
-    await bob.joins(edge.url, room)
+    await bob.joins(edge.url, room, { features: [] })
     await alice.sends('welcome')
     await areLinked(alice, bob, 'direct')
     expect(await Promise.all(offers.map((count) => count()))).toEqual([1, 0])

@@ -1,4 +1,4 @@
-// The ICE servers for direct connections: when the client requests credentials, when it renews
+// The ICE servers for direct connections: when the client requests credentials, when it replaces
 // them, and what it uses meanwhile. The test server issues or refuses credentials.
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
@@ -14,7 +14,7 @@ import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
 import {
   TURN_AWAITED_MS,
   TURN_RENEW_FRACTION,
-  TURN_RENEW_SPREAD,
+  TURN_RETRY_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 
@@ -30,7 +30,6 @@ let asked: {
   readonly atMs: number
 }[] = []
 let answer: (response: ServerResponse, n: number) => void
-let followed: (() => void)[] = []
 
 const gives = (lifetimeMs: number | null) => (response: ServerResponse, n: number) =>
   response.end(JSON.stringify({ iceServers: turnServers(n), expiresAtMs: 0, lifetimeMs }))
@@ -50,14 +49,7 @@ beforeEach(() => {
   asked = []
   answer = gives(3_600_000)
 })
-afterEach(() => {
-  for (const unfollow of followed) {
-    unfollow()
-  }
-
-  followed = []
-  vi.useRealTimers()
-})
+afterEach(() => vi.useRealTimers())
 afterAll(() => {
   edge.closeAllConnections()
   return new Promise((resolve) => edge.close(resolve))
@@ -77,7 +69,7 @@ const info = (turn: boolean): EdgeInfo => ({
 interface Terms {
   readonly turn?: boolean
   readonly paths?: EdgeInfo['paths']
-  readonly own?: IceServers['current']
+  readonly own?: IceServers['forCalls']
   /** False if the client has not loaded the edge's bootstrap information yet. */
   readonly isKnown?: boolean
 }
@@ -107,34 +99,29 @@ function servers({
   return new IceServers({ edges: { current, client: current.client } as Edges, iceServers: own })
 }
 
-/** Subscribes to changes of the ICE servers, as a connection does, and counts the renewals. */
-function connection(of: IceServers): { renewals: number } {
-  const told = { renewals: 0 }
-  followed.push(of.subscribe(() => told.renewals++))
-  return told
-}
+/** Credentials expire by the wall clock too, because a device may have slept. */
+const skipMs = (ms: number) => vi.setSystemTime(Date.now() + ms)
 
 describe('TURN credentials', () => {
   it('are requested once, by the first connection, and shared with the others', async () => {
     const ice = servers()
-    expect([ice.current, ice.status?.state, asked.length]).toEqual([STUN, 'idle', 0])
-    connection(ice)
-    connection(ice)
-    await Promise.all([ice.ready(), ice.ready()])
-    expect(ice.current).toEqual(turnServers(1))
+    expect([ice.forCalls, ice.status?.state, asked.length]).toEqual([STUN, 'idle', 0])
+    await Promise.all([ice.ready('call'), ice.ready('call')])
+    expect(ice.forCalls).toEqual(turnServers(1))
     expect(asked).toEqual([
       { url: '/v1/turn?network=demo', pass: 'Bearer a-pass', atMs: expect.any(Number) },
     ])
-    expect(ice.ready()).toBeUndefined()
     expect(ice.status).toMatchObject({ state: 'valid', successes: 1, failures: 0 })
     expect(ice.status?.expiresInMs).toBeGreaterThan(3_590_000)
   })
 
   it('are used for calls but not for links if TURN traffic costs more than PATH_CENTS_MAX', async () => {
     const ice = servers({ paths: { centsMax: 1, turnCents: 5 } })
-    expect([ice.ready('link'), asked.length]).toEqual([undefined, 0])
+    await ice.ready('link')
+    expect(asked).toEqual([])
+
     await ice.ready('call')
-    expect([ice.forLinks(), ice.current]).toEqual([STUN, turnServers(1)])
+    expect([ice.forLinks, ice.forCalls]).toEqual([STUN, turnServers(1)])
   })
 
   it('are requested once the edge has announced that it offers TURN', async () => {
@@ -147,9 +134,9 @@ describe('TURN credentials', () => {
           )
 
     const ice = servers({ isKnown: false })
-    expect(ice.current).toEqual([])
-    await ice.ready()
-    expect(ice.current).toEqual(turnServers(2))
+    expect(ice.forCalls).toEqual([])
+    await ice.ready('call')
+    expect(ice.forCalls).toEqual(turnServers(2))
     expect(asked.map(({ url }) => url)).toEqual([
       '/v1/bootstrap?network=demo&tab=me',
       '/v1/turn?network=demo',
@@ -158,58 +145,42 @@ describe('TURN credentials', () => {
 
   it('cause only one request per connection if the edge is failing', async () => {
     answer = refuses(503, {})
-    await servers({ isKnown: false }).ready()
+    await servers({ isKnown: false }).ready('call')
     expect(asked).toHaveLength(1)
   })
 
-  it('are not requested if the edge has no TURN or the application has its own servers', () => {
+  it('are not requested if the edge has no TURN or the application has its own servers', async () => {
     const own = [{ urls: 'stun:own.example' }]
     for (const ice of [servers({ turn: false }), servers({ own })]) {
-      connection(ice)
-      expect([ice.ready(), ice.status]).toEqual([undefined, undefined])
+      await ice.ready('call')
+      expect(ice.status).toBeUndefined()
     }
 
-    expect(servers({ own }).current).toEqual(own)
+    expect(servers({ own }).forCalls).toEqual(own)
     expect(asked).toEqual([])
   })
 
-  it('are renewed before they expire, while there are connections', async () => {
-    const lifetimeMs = 2_000
-    answer = gives(lifetimeMs)
+  it('are replaced for a connection that begins shortly before they expire', async () => {
     const ice = servers()
-    const told = connection(ice)
-    await ice.ready()
-    await expect.poll(() => told.renewals).toBe(3)
-    const [first, second, third] = asked.map(({ atMs }) => atMs) as [number, number, number]
-    const soonestMs = lifetimeMs * (TURN_RENEW_FRACTION - TURN_RENEW_SPREAD) - 20
+    await ice.ready('link')
+    expect(ice.usableForMs).toBeGreaterThan(TURN_RENEW_FRACTION * 3_600_000)
 
-    for (const wait of [second - first, third - second]) {
-      expect(wait).toBeGreaterThanOrEqual(soonestMs)
-    }
+    skipMs(TURN_RENEW_FRACTION * 3_600_000 + 1_000)
+    await ice.ready('link')
+    expect(ice.forLinks).toEqual(turnServers(2))
 
-    expect(ice.current).toEqual(turnServers(3))
-    followed.pop()?.()
-    vi.useFakeTimers({ now: Date.now() + 2 * lifetimeMs })
-    await vi.advanceTimersByTimeAsync(10 * lifetimeMs)
-    expect(asked).toHaveLength(3)
-
-    // The old credentials have expired by the time that the next connection opens.
-    expect([ice.current, ice.status?.state]).toEqual([STUN, 'idle'])
-    vi.useRealTimers()
-    vi.setSystemTime(Date.now() + 100 * lifetimeMs)
-    connection(ice)
-    await ice.ready()
-    expect(ice.current).toEqual(turnServers(4))
+    skipMs(3_601_000)
+    expect([ice.forLinks, ice.status?.state, asked.length]).toEqual([STUN, 'idle', 2])
   })
 
-  it('are not renewed if they never expire', async () => {
+  it('are not replaced if they never expire', async () => {
     answer = gives(null)
     const ice = servers()
-    connection(ice)
-    await ice.ready()
-    vi.useFakeTimers()
-    await vi.advanceTimersByTimeAsync(1_000_000_000)
-    expect([asked.length, ice.current]).toEqual([1, turnServers(1)])
+    await ice.ready('link')
+
+    skipMs(1_000_000_000)
+    await ice.ready('link')
+    expect([asked.length, ice.forLinks]).toEqual([1, turnServers(1)])
   })
 
   it.each<[string, (response: ServerResponse) => void]>([
@@ -229,8 +200,7 @@ describe('TURN credentials', () => {
   ])('are requested again after %s, and the failure is counted', async (_, fails) => {
     answer = fails
     const ice = servers()
-    const told = connection(ice)
-    await ice.ready()
+    await ice.ready('call')
     expect(ice.status).toMatchObject({
       state: 'failed',
       successes: 0,
@@ -238,30 +208,28 @@ describe('TURN credentials', () => {
       expiresInMs: undefined,
     })
 
-    expect([ice.current, told.renewals]).toEqual([STUN, 0])
-
     // Right after a failure, a connection does not wait for credentials again.
-    expect(ice.ready()).toBeUndefined()
     answer = gives(3_600_000)
-    await expect.poll(() => told.renewals).toBe(1)
+    await ice.ready('link')
+    expect([ice.forLinks, asked.length]).toEqual([STUN, 1])
+
+    skipMs(TURN_RETRY_MS + 1_000)
+    await ice.ready('link')
     expect(ice.status).toMatchObject({ state: 'valid', successes: 1, failures: 1 })
-    const [first, second] = asked.map(({ atMs }) => atMs) as [number, number]
-    expect(second - first).toBeGreaterThanOrEqual(950)
   })
 
-  it('delay a connection by at most TURN_AWAITED_MS, and are applied to that connection if they arrive later', async () => {
+  it('delay a connection by at most TURN_AWAITED_MS, and serve the next if they arrive later', async () => {
     let give = () => {}
     answer = (response, n) => {
       give = () => gives(3_600_000)(response, n)
     }
     const ice = servers()
-    const told = connection(ice)
     const beforeMs = Date.now()
-    await ice.ready()
+    await ice.ready('link')
     expect(Date.now() - beforeMs).toBeGreaterThanOrEqual(TURN_AWAITED_MS - 20)
-    expect([ice.current, ice.status?.state]).toEqual([STUN, 'requesting'])
+    expect([ice.forLinks, ice.status?.state]).toEqual([STUN, 'requesting'])
+
     give()
-    await expect.poll(() => told.renewals).toBe(1)
-    expect(ice.current).toEqual(turnServers(1))
+    await expect.poll(() => ice.forLinks).toEqual(turnServers(1))
   })
 })

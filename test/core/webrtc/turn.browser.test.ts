@@ -14,7 +14,7 @@ import { StunServer } from '../../support/stun-server.ts'
 import { TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
 
 const LIFETIME_MS = 6_000
-/** Maximum gap in delivery while ICE restarts and the old credentials expire. */
+/** Maximum gap in delivery while connections are replaced and the old credentials expire. */
 const SILENCE_MS_MAX = 6_000
 
 let browser: TestBrowser
@@ -302,7 +302,7 @@ describe('without TURN', () => {
     expect((await bob.report()).links[0]?.direct.state).toBe('attempting')
   })
 
-  it('if the TURN service is unreachable, the client retries its request and uses the relay meanwhile', async () => {
+  it('if the TURN service is unreachable, the client counts the failure and uses the relay meanwhile', async () => {
     const TEST_TURN_API_BASE = `http://127.0.0.1:${await freePort()}/v1`
     const { alice, bob } = await meet({
       TURN_KEY_ID: 'key',
@@ -315,7 +315,7 @@ describe('without TURN', () => {
     expect(await alice.sends('meanwhile', { to: bob })).toBe('relay')
     await expect
       .poll(async () => (await alice.report()).turn?.failures, { timeout: 30_000 })
-      .toBeGreaterThanOrEqual(2)
+      .toBeGreaterThanOrEqual(1)
     const { turn } = await alice.report()
     expect(turn).toMatchObject({ successes: 0, expiresInMs: undefined })
     expect(await bob.sends('still', { to: alice })).toBe('relay')

@@ -2,21 +2,18 @@
 // out.
 
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import {
   type Candidate,
   type GatheringResult,
   inferNatType,
-} from '../../../../protocol/core/webrtc/paths/nat.ts'
+} from '../../protocol/core/webrtc/paths/nat.ts'
 import {
-  decodeProfile,
-  encodeProfile,
   fastestServer,
-  PROFILE_SIGNAL,
+  parseProfile,
   type Profile,
   serversToTime,
   skipReason,
-} from '../../../../protocol/core/webrtc/paths/profile.ts'
+} from '../../protocol/connections/paths/profile.ts'
 
 const host: Candidate = { type: 'host', address: 'a.local', port: 50_000, foundation: '1' }
 const mapped = (port: number, foundation = '2', address = '203.0.113.7'): Candidate => ({
@@ -112,8 +109,6 @@ describe('skipping direct attempts', () => {
 })
 
 describe('a network profile', () => {
-  const decoded = (text: string) => decodeProfile(Uint8Array.of(PROFILE_SIGNAL, ...utf8(text)))
-
   it('round-trips through encoding, and invalid fields are dropped', () => {
     const profile = {
       nat: 'cone',
@@ -122,11 +117,11 @@ describe('a network profile', () => {
       turnMs: { 'a.example': 12 },
     } as const
 
-    expect(decodeProfile(encodeProfile(profile))).toEqual(profile)
+    expect(parseProfile(JSON.stringify(profile))).toEqual(profile)
     expect(
-      decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}'),
+      parseProfile('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}'),
     ).toEqual({})
-    expect(['', 'null', `"${'x'.repeat(20_000)}"`].map(decoded)).toEqual([
+    expect(['', 'null', `"${'x'.repeat(20_000)}"`].map(parseProfile)).toEqual([
       undefined,
       undefined,
       undefined,
@@ -159,7 +154,7 @@ describe('Node peers', () => {
   it.each(['symmetric', 'udp-blocked'] as const)(
     'always try to connect to each other, even if both are %s',
     (nat) => {
-      const peer = decodeProfile(encodeProfile(node('b', nat))) ?? {}
+      const peer = parseProfile(JSON.stringify(node('b', nat))) ?? {}
       expect(skipReason(node('a', nat), peer, [])).toBeUndefined()
       expect(skipReason(node('a', nat), { site: 'b', nat }, [])).toBeDefined()
     },
