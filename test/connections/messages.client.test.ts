@@ -33,12 +33,16 @@ async function durationOf(start: () => Promise<unknown>[]): Promise<number> {
 
 const NUMBERS = Array.from({ length: 20 }, (_, i) => i)
 
-it.each(['uploadKbps', 'peerUploadKbps'])(
+// Half of the messages go to the edge's log, which counts as a peer of its own.
+it.each([
+  ['uploadKbps', 850],
+  ['peerUploadKbps', 400],
+])(
   '%s slows messages down, and keeps them in order',
-  async (setting) => {
+  async (setting, minMs) => {
     const { to, data, received } = await limited({ [setting]: 1_600 })
     const send = (i: number) => data.send([i, new Uint8Array(10_000)], i % 2 === 0 ? {} : { to })
-    expect(await durationOf(() => NUMBERS.map(send))).toBeGreaterThan(850)
+    expect(await durationOf(() => NUMBERS.map(send))).toBeGreaterThan(minMs)
     expect(received).toEqual(NUMBERS)
   },
 )

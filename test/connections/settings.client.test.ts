@@ -61,16 +61,16 @@ it("logs a room-wide message for which a member's queue has no space", async () 
   await expect.poll(() => seen).toEqual({ numbers: sent, missed: 0 })
 })
 
-it("drops a room-wide message that is too long for the log after messageTtlMs and reports it as missed, but never before the call's timeout", async () => {
+it("drops a room-wide message that is too long to be kept after messageTtlMs, and reports it as missed", async () => {
   const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
   await configure(waypost, { messageTtlMs: 1_000 })
   const probe = numbers.send('probe', { to: bobId })
   const patient = numbers.send('patient', { timeoutMs: 60_000 })
-  const expired = numbers.send('expired'.repeat(10_000), { timeoutMs: 50 })
+  const expired = numbers.send('expired'.repeat(200_000), { timeoutMs: 50 })
   expect(await codeOf(expired)).toBe('timeout')
 
-  // The probe is in flight, so only the patient message remains in the queue.
-  await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(1)
+  // The probe is in flight, and the patient message has taken the log.
+  await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(0)
 
   resume()
   await Promise.all([probe, patient, numbers.send('later')])

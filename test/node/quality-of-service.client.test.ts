@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openTopic } from '../../client/topics/index.ts'
 import { newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { reportOf } from '../support/report.ts'
+import { getClient } from '../../client/core/client.ts'
 import { areDirect, openNode } from './peers.ts'
 
 let edge: LocalEdge
@@ -56,10 +56,13 @@ it('sends a critical message over both paths and delivers it once, and delivers 
   const received: unknown[] = []
   to.on('message', (text) => void received.push(text))
   await areDirect('tcp', ada, bob)
-  const duplicates = () => reportOf(bob).drops.duplicate ?? 0
-  const before = duplicates()
-  await from.send('fire', { priority: 'critical' })
-  await expect.poll(duplicates).toBeGreaterThan(before)
+
+  const fire = 'fire'.repeat(10_000)
+  const { counts } = getClient(bob).links
+  const before = counts.receivedBytes
+  await from.send(fire, { priority: 'critical', to: bob.id })
+  await expect.poll(() => counts.receivedBytes - before).toBeGreaterThan(2 * fire.length)
+
   await from.send('position', { reliable: false })
-  await expect.poll(() => received).toEqual(['fire', 'position'])
+  await expect.poll(() => received).toEqual([fire, 'position'])
 })
