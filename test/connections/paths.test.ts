@@ -158,6 +158,15 @@ describe('the loss of a direct path', () => {
   })
 })
 
+it('an idle direct path with one slow answer has not been silent for the whole idle time', () => {
+  const pair = new LinkedPair(20, 100)
+  pair.wait(50_000)
+  pair.roundTripMs.direct = 800
+  pair.chat(500)
+
+  expect(pair.a.direct?.aliveAtMs(pair.nowMs)).toBeGreaterThan(pair.nowMs - 3_000)
+})
+
 // Unlike WebRTC, this carrier never retransmits, so the test does not show what the copies gain.
 it('error correction repairs most losses of datagrams, and delivers none twice', () => {
   const COUNT = 2_000

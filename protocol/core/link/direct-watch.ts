@@ -72,6 +72,11 @@ export class DirectWatch {
       return false
     }
 
+    // An idle carrier has counted as alive until now, although its last answer is long ago.
+    if (this.#unansweredPings === 0) {
+      this.#answeredAtMs = Math.max(this.#answeredAtMs, nowMs - PATH_PING_MS)
+    }
+
     if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) {
       this.silentSinceMs = nowMs
     }
