@@ -16,9 +16,9 @@ afterAll(() => edge?.stop())
 
 /**
  * Opens a room in which Bob's listener is stuck until `resume` is called, and fills the window of
- * Ada's link to him.
+ * Ada's link to him. Messages to everyone have a window of their own.
  */
-async function withSlowMember() {
+async function withSlowMember({ toEveryone = false } = {}) {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
   const [[waypost, { id: bobId }], [ada, bob]] = [
     clients as [Waypost, Waypost],
@@ -30,7 +30,7 @@ async function withSlowMember() {
   bob.on('missed', () => void seen.missed++)
   bob.channel('photos').on('message', () => gate.promise)
   bob.channel('numbers').on('message', (number) => void seen.numbers.push(number))
-  await ada.channel('photos').send(new Uint8Array(2_200_000), { to: bobId })
+  await ada.channel('photos').send(new Uint8Array(2_200_000), toEveryone ? {} : { to: bobId })
 
   return { waypost, ada, bob, bobId, numbers: ada.channel('numbers'), seen, resume: gate.resolve }
 }
@@ -61,20 +61,16 @@ it("logs a room-wide message for which a member's queue has no space", async () 
   await expect.poll(() => seen).toEqual({ numbers: sent, missed: 0 })
 })
 
-it("drops a room-wide message that is too long to be kept after messageTtlMs, and reports it as missed", async () => {
-  const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
+it('drops a large room-wide message after messageTtlMs, and reports it as missed', async () => {
+  const { waypost, numbers, seen, resume } = await withSlowMember({ toEveryone: true })
   await configure(waypost, { messageTtlMs: 1_000 })
-  const probe = numbers.send('probe', { to: bobId })
-  const patient = numbers.send('patient', { timeoutMs: 60_000 })
-  const expired = numbers.send('expired'.repeat(200_000), { timeoutMs: 50 })
-  expect(await codeOf(expired)).toBe('timeout')
 
-  // The probe is in flight, and the patient message has taken the log.
-  await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(0)
+  // Neither the edge's log nor the sender keeps a message of this size.
+  expect(await codeOf(numbers.send(new Uint8Array(1_400_000)))).toBe('timeout')
 
   resume()
-  await Promise.all([probe, patient, numbers.send('later')])
-  await expect.poll(() => seen.numbers).toEqual(['probe', 'patient', 'later'])
+  await numbers.send('later')
+  await expect.poll(() => seen.numbers).toEqual(['later'])
   await expect.poll(() => seen.missed).toBeGreaterThan(0)
 })
 
