@@ -24,7 +24,8 @@ export class Loader {
    */
   readonly load = lazy(() =>
     loadCode(() => import('./connections.ts')).then(
-      ({ Connections }) => new Connections(this.#host, this.#probes, () => this.interactivity.isActive),
+      ({ Connections }) =>
+        new Connections(this.#host, this.#probes, () => this.interactivity.isActive),
       (error) => {
         this.#host.report.failure('loading')(error)
         throw error

@@ -14,10 +14,10 @@ import { type CallEffect, type CallInput, CallMachine } from '../../protocol/med
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity } from '../core/internals.ts'
-import { withLowHostPriority } from './ice-restarts.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallConnection, MalformedSignalError, throwMalformedSignal } from './call-connection.ts'
 import { CallStreams } from './call-streams.ts'
+import { withLowHostPriority } from './ice-restarts.ts'
 import { SignalSender } from './signal-sender.ts'
 import type { OutgoingStreams } from './tracks.ts'
 

@@ -6,11 +6,7 @@ import { type Address, addressText, parseAbilities } from '../../protocol/node/a
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import {
-  type Connector,
-  type DirectPathHost,
-  extendCore,
-} from '../core/internals.ts'
+import { type Connector, type DirectPathHost, extendCore } from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts } from './local-addresses.ts'
 import { NatProbe } from './nat-probe.ts'

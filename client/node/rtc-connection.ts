@@ -177,9 +177,7 @@ export class RtcConnection {
     channel.onMessage((message) => {
       this.#checkOpen() // A message can arrive before another channel's `open` event.
       if (this.#state === 'open' && Buffer.isBuffer(message)) {
-        this.#listener.onMessage(
-          new Uint8Array(message.buffer, message.byteOffset, message.length),
-        )
+        this.#listener.onMessage(new Uint8Array(message.buffer, message.byteOffset, message.length))
       }
     })
   }

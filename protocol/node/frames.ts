@@ -5,14 +5,7 @@ import { WireError } from '../core/base/bytes.ts'
 import { FrameSplitter } from '../core/base/frame-splitter.ts'
 
 /** A kind's index in this list is the first byte of its frames. */
-const KINDS = [
-  'control',
-  'bulk',
-  'datagram',
-  'hello',
-  'chosen',
-  'introduction',
-] as const
+const KINDS = ['control', 'bulk', 'datagram', 'hello', 'chosen', 'introduction'] as const
 export type TcpFrameKind = (typeof KINDS)[number]
 
 export interface TcpFrame {

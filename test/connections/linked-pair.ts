@@ -43,7 +43,10 @@ export class LinkedPair {
 
   send(bytes = 10, priority: 'normal' | 'critical' = 'normal'): void {
     const data = new Uint8Array(bytes)
-    this.dispatch(this.a, { kind: 'send', message: { lane: 'messages', data, priority, settle() {} } })
+    this.dispatch(this.a, {
+      kind: 'send',
+      message: { lane: 'messages', data, priority, settle() {} },
+    })
   }
 
   /** `a` sends ten messages a second. Returns the paths that it has used. */
@@ -79,7 +82,9 @@ export class LinkedPair {
   }
 
   dispatch(end: LinkMachine, input: LinkInput): void {
-    const effects = [input, { kind: 'flush' } as const].flatMap((each) => end.receive(each, this.nowMs))
+    const effects = [input, { kind: 'flush' } as const].flatMap((each) =>
+      end.receive(each, this.nowMs),
+    )
 
     for (const effect of effects) {
       if (effect.kind === 'transmit') {

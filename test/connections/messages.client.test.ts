@@ -37,15 +37,12 @@ const NUMBERS = Array.from({ length: 20 }, (_, i) => i)
 it.each([
   ['uploadKbps', 850],
   ['peerUploadKbps', 400],
-])(
-  '%s slows messages down, and keeps them in order',
-  async (setting, minMs) => {
-    const { to, data, received } = await limited({ [setting]: 1_600 })
-    const send = (i: number) => data.send([i, new Uint8Array(10_000)], i % 2 === 0 ? {} : { to })
-    expect(await durationOf(() => NUMBERS.map(send))).toBeGreaterThan(minMs)
-    expect(received).toEqual(NUMBERS)
-  },
-)
+])('%s slows messages down, and keeps them in order', async (setting, minMs) => {
+  const { to, data, received } = await limited({ [setting]: 1_600 })
+  const send = (i: number) => data.send([i, new Uint8Array(10_000)], i % 2 === 0 ? {} : { to })
+  expect(await durationOf(() => NUMBERS.map(send))).toBeGreaterThan(minMs)
+  expect(received).toEqual(NUMBERS)
+})
 
 it('limits the messages that the edge forwards to a large room', async () => {
   const { to, data, received } = await limited({ uploadKbps: 1_600 }, 12)

@@ -2,10 +2,10 @@
 // paths, and numbered datagrams.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { getClient } from '../../client/core/client.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { getClient } from '../../client/core/client.ts'
 import { areDirect, openNode } from './peers.ts'
 
 let edge: LocalEdge

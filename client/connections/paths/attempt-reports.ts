@@ -2,8 +2,8 @@
 // edge learns which kinds of networks can reach each other, so that clients can skip hopeless
 // attempts. A *profile* describes the network of one client.
 
-import { ATTEMPT_REPORTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { attemptKind, type Profile } from '../../../protocol/connections/paths/profile.ts'
+import { ATTEMPT_REPORTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import type { FeatureHost } from '../../core/index.ts'
 
 export type AttemptReporter = (

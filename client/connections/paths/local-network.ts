@@ -6,10 +6,10 @@
 // - `site` is a keyed hash of our public address, so peers can tell that they share an address.
 // - `ticket` names our internet provider, for the edge's statistics of direct connections.
 
+import type { Profile } from '../../../protocol/connections/paths/profile.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
-import type { Profile } from '../../../protocol/connections/paths/profile.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
 import { gather, type IceServers, type Negotiation, timeTurnServer } from '../../core/internals.ts'
 

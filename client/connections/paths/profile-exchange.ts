@@ -6,11 +6,19 @@
 // *site*), and what it knows about TURN servers. An *attempt* is one try to connect directly.
 
 import { PathMonitor } from '../../../protocol/connections/paths/path-monitor.ts'
-import { type Profile, parseProfile, skipReason } from '../../../protocol/connections/paths/profile.ts'
+import {
+  type Profile,
+  parseProfile,
+  skipReason,
+} from '../../../protocol/connections/paths/profile.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { SkipReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
-import { EXPLORED_SHARE, PROBE_DELAY_MS, RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import {
+  EXPLORED_SHARE,
+  PROBE_DELAY_MS,
+  RELAY_CENTS,
+} from '../../../protocol/core/webrtc/paths/limits.ts'
 import type { Negotiation, NegotiationObserver } from '../../core/internals.ts'
 import type { AttemptReporter } from './attempt-reports.ts'
 import type { LocalNetwork } from './local-network.ts'

@@ -59,7 +59,8 @@ export interface FeatureHost {
  * A client's identity. Its key signs what the feature publishes. It refuses to sign a link's keys or
  * a request for admission to the edge, so that a feature cannot pose as the client's core.
  */
-export interface FeatureIdentity extends Omit<Identity, 'sessionSecret' | 'connectionKey' | 'featureKey'> {
+export interface FeatureIdentity
+  extends Omit<Identity, 'sessionSecret' | 'connectionKey' | 'featureKey'> {
   readonly network: string
   /**
    * True if the identity is stored on this device. An ephemeral identity lasts only as long as the

@@ -37,7 +37,11 @@ export interface LinkControl {
    * blocked, or can already be reached in another way. The circuit calls `forward` with the frames
    * that you are to carry to the forwarder.
    */
-  openCircuit(endpoint: Endpoint, forward: Forward, options?: CircuitOptions): CircuitEnd | undefined
+  openCircuit(
+    endpoint: Endpoint,
+    forward: Forward,
+    options?: CircuitOptions,
+  ): CircuitEnd | undefined
 }
 
 interface CircuitOptions {

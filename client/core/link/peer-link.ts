@@ -174,7 +174,8 @@ export class PeerLink implements Endpoint {
       // A relay may look fine from here and still not reach the endpoint, so we follow its choice.
       onCarrierUsed: (carrier) => {
         carrier.onUsed?.()
-        const relay = carrier === this.#relay ? undefined : this.#upRelays.find((r) => r === carrier)
+        const relay =
+          carrier === this.#relay ? undefined : this.#upRelays.find((r) => r === carrier)
         if (relay !== undefined) {
           this.#useRelay(relay, { mayHaveLost: false })
         }

@@ -87,7 +87,9 @@ export class IceServers {
     const { turnCents, centsMax } = this.prices
     const ownUrls = this.#ownServers?.flatMap(({ urls }) => urls)
 
-    return ownUrls?.some((url) => url.startsWith('turn')) ?? (this.#hasEdgeTurn && turnCents <= centsMax)
+    return (
+      ownUrls?.some((url) => url.startsWith('turn')) ?? (this.#hasEdgeTurn && turnCents <= centsMax)
+    )
   }
 
   get prices(): PathInfo {

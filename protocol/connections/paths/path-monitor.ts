@@ -5,7 +5,7 @@
 import type { PathName } from '../../core/base/traffic.ts'
 import type { DirectWatch } from '../../core/link/direct-watch.ts'
 import type { Part, PartOf } from '../../core/link/frames.ts'
-import { type LinkObserver, toTicks, TICKS_PER_MS } from '../../core/link/machine.ts'
+import { type LinkObserver, TICKS_PER_MS, toTicks } from '../../core/link/machine.ts'
 import { Repeater } from '../error-correction.ts'
 import { PATHS, RETRANSMITTED_MS } from './loss-estimator.ts'
 import { PathChoice, type PathPrices } from './path-choice.ts'

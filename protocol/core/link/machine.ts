@@ -535,7 +535,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     const { direct } = this
     const isStreams = name === 'streams'
-    const staysDirect = isStreams && direct && nowMs < (direct.silentSinceMs ?? NEVER) + STREAMS_PATIENCE_MS
+    const staysDirect =
+      isStreams && direct && nowMs < (direct.silentSinceMs ?? NEVER) + STREAMS_PATIENCE_MS
     const via = staysDirect ? 'direct' : (this.via as PathName)
 
     const isRelayed = via === 'relay'

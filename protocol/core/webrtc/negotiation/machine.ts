@@ -247,7 +247,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     const connection = this.#connection
 
     // An offer that replaces a connection does not add to their number.
-    const reason = (connection ? undefined : declineReason()) ?? (accepts(sdp) ? undefined : 'no-webrtc')
+    const reason =
+      (connection ? undefined : declineReason()) ?? (accepts(sdp) ? undefined : 'no-webrtc')
 
     if (reason !== undefined) {
       this.#effects.push({ kind: 'decline', connection: id, reason })
