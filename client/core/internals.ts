@@ -75,10 +75,10 @@ export {
   type DirectPath,
   type DirectPathHost,
   type NegotiationObserver,
+  type ObservedNegotiation,
 } from './webrtc/direct-path.ts'
 export { gather, timeTurnServer } from './webrtc/ice-probes.ts'
 export type { IceServers } from './webrtc/ice-servers.ts'
-export type { Negotiation } from './webrtc/negotiation.ts'
 export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
 
 // biome-ignore-end assist/source/organizeImports: see above

@@ -11,7 +11,7 @@ import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
-import { gather, type IceServers, type Negotiation, timeTurnServer } from '../../core/internals.ts'
+import { gather, type IceServers, type ObservedNegotiation, timeTurnServer } from '../../core/internals.ts'
 
 type EdgeInfo = IceServers['edges']['current']['info']
 
@@ -35,14 +35,14 @@ export class LocalNetwork {
   readonly #host: FeatureHost
   readonly #edges: IceServers['edges']
   readonly #servers: IceServers
-  readonly #direct: Negotiation['shared']
+  readonly #direct: ObservedNegotiation['shared']
   #knowledge: Knowledge = { kind: 'initial' }
   /** The latest measurement of the NAT, which may still be running. */
   #natMeasurement: Measurement<void> | undefined
   /** Keyed by the host of the TURN server. */
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
 
-  constructor(host: FeatureHost, direct: Negotiation['shared']) {
+  constructor(host: FeatureHost, direct: ObservedNegotiation['shared']) {
     this.#host = host
     this.#direct = direct
     this.#servers = direct.servers

@@ -3,7 +3,7 @@
 
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { FeatureHost } from '../../core/index.ts'
-import type { Negotiation, NegotiationObserver } from '../../core/internals.ts'
+import type { ObservedNegotiation, NegotiationObserver } from '../../core/internals.ts'
 import { type AttemptReporter, createAttemptReporter } from './attempt-reports.ts'
 import { LocalNetwork } from './local-network.ts'
 import { ProfileExchange } from './profile-exchange.ts'
@@ -26,7 +26,7 @@ export class Probes {
     return this.#network?.lastKnownNat
   }
 
-  observe(negotiation: Negotiation): NegotiationObserver {
+  observe(negotiation: ObservedNegotiation): NegotiationObserver {
     this.#network ??= new LocalNetwork(this.#host, negotiation.shared)
 
     return new ProfileExchange(negotiation, {

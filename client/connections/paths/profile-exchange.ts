@@ -19,7 +19,7 @@ import {
   PROBE_DELAY_MS,
   RELAY_CENTS,
 } from '../../../protocol/core/webrtc/paths/limits.ts'
-import type { Negotiation, NegotiationObserver } from '../../core/internals.ts'
+import type { ObservedNegotiation, NegotiationObserver } from '../../core/internals.ts'
 import type { AttemptReporter } from './attempt-reports.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { TurnChoice } from './turn-choice.ts'
@@ -33,7 +33,7 @@ interface ProfileOptions {
 type AttemptOutcome = 'opened' | 'unreachable'
 
 export class ProfileExchange implements NegotiationObserver {
-  readonly #negotiation: Negotiation
+  readonly #negotiation: ObservedNegotiation
   readonly #repeatsDatagrams: () => boolean
   readonly #network: LocalNetwork
   readonly #reportAttempt: AttemptReporter
@@ -53,7 +53,7 @@ export class ProfileExchange implements NegotiationObserver {
   /** Set while the first NAT measurement is being put off. */
   #measurementTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(negotiation: Negotiation, options: ProfileOptions) {
+  constructor(negotiation: ObservedNegotiation, options: ProfileOptions) {
     this.#negotiation = negotiation
     this.#repeatsDatagrams = options.repeatsDatagrams
     this.#network = options.network

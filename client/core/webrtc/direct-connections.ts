@@ -7,20 +7,28 @@
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'
-import type { Links } from '../link/links.ts'
-import type { PeerLink } from '../link/peer-link.ts'
-import type { Connector, DirectExtensions } from './direct-path.ts'
+import type { Connector, DirectExtensions, DirectLink } from './direct-path.ts'
 import { IceServers } from './ice-servers.ts'
 import { BrowserConnector } from './webrtc-path.ts'
+
+/** The client's links (link/links.ts). */
+interface LinkTable {
+  readonly all: ReadonlyMap<string, DirectLink>
+  readonly blocked: ReadonlySet<string>
+  readonly directDisabledReason: DeclineReason | undefined
+  readonly listener: { readonly features: { readonly extensions: DirectExtensions } | undefined }
+  isHeld(link: DirectLink): boolean
+  hasStreams(link: DirectLink): boolean
+}
 
 export class DirectConnections {
   readonly servers: IceServers
   readonly onFailure: (error: unknown) => void
 
-  readonly #links: Links
+  readonly #links: LinkTable
   readonly #browserConnector = new BrowserConnector()
 
-  constructor(parts: ClientParts, links: Links) {
+  constructor(parts: ClientParts, links: LinkTable) {
     this.#links = links
     this.servers = new IceServers(parts)
     this.onFailure = parts.failures.reporter('using WebRTC')
@@ -40,7 +48,7 @@ export class DirectConnections {
   }
 
   /** Returns why the link may not get a direct connection now, if that is so. */
-  declineReason(link: PeerLink): DeclineReason | undefined {
+  declineReason(link: DirectLink): DeclineReason | undefined {
     const { directDisabledReason, blocked } = this.#links
     const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
 
@@ -49,18 +57,18 @@ export class DirectConnections {
   }
 
   /** Closes another link's connection, if the limit requires that. */
-  makeRoomFor(link: PeerLink): void {
+  makeRoomFor(link: DirectLink): void {
     if (this.#isAtLimit(link)) {
       this.#findReplaceable(link)?.closeDirect()
     }
   }
 
-  get #connected(): PeerLink[] {
+  get #connected(): DirectLink[] {
     return [...this.#links.all.values()].filter((link) => link.hasDirectConnection)
   }
 
   /** A visible link competes only with other visible ones, so that features cannot crowd it out. */
-  #isAtLimit({ isVisible }: PeerLink): boolean {
+  #isAtLimit({ isVisible }: DirectLink): boolean {
     return isVisible
       ? this.#connected.filter((link) => link.isVisible).length >= this.connector.connectionsMax
       : this.#connected.length >= (this.extensions.featureLinksMax ?? FEATURE_LINKS_MAX)
@@ -70,7 +78,7 @@ export class DirectConnections {
    * A member of the application's rooms may take the place of a peer that has left them. A link
    * with open streams is never chosen, and one that a feature holds only if there is no other.
    */
-  #findReplaceable({ isVisible, isInAppRoom }: PeerLink): PeerLink | undefined {
+  #findReplaceable({ isVisible, isInAppRoom }: DirectLink): DirectLink | undefined {
     if (!isVisible || !isInAppRoom) {
       return undefined
     }

@@ -1,14 +1,17 @@
-// The interfaces around a link's negotiation (negotiation.ts): the connections that it creates, and
-// the observer with which a feature steers it. Browsers connect by WebRTC, and a feature can supply
-// other transports.
+// The interfaces around a link's negotiation (negotiation.ts): the link, the connections that it
+// creates, and the observer with which a feature steers it. Browsers connect by WebRTC, and a
+// feature can supply other transports.
 
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
 import type { LinkObserver } from '../../../protocol/core/link/machine.ts'
+import type { NegotiationInput, NegotiationState } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
+import type { SignalFrame } from '../../../protocol/core/wire/signal-frames.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { IceServers } from './ice-servers.ts'
-import type { Negotiation } from './negotiation.ts'
 
 /**
  * Both sides create these channels with the same ids, so they need no announcement. The ids are
@@ -22,6 +25,27 @@ export const DATA_CHANNELS = {
   /** Carries unreliable messages. */
   datagram: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 } as const satisfies Record<CarrierChannel, RTCDataChannelInit>
+
+export interface DirectCarrier {
+  readonly via: 'direct'
+  send(frame: Uint8Array, channel: CarrierChannel): void
+}
+
+/** What direct connections need from a link. link/peer-link.ts describes these members. */
+export interface DirectLink extends Endpoint {
+  readonly isVisible: boolean
+  readonly isInAppRoom: boolean
+  readonly via: PathName | undefined
+  readonly isDirectAlive: boolean
+  readonly hasDirectConnection: boolean
+  readonly canSignal: boolean
+  sendSignal(signal: Uint8Array): void
+  setDirect(carrier: DirectCarrier | undefined): void
+  receive(carrier: DirectCarrier, frame: Uint8Array): void
+  doubtDirect(): void
+  closeDirect(): void
+  dropped(reason: DropReason): void
+}
 
 /** Creates a client's direct connections. */
 export interface Connector {
@@ -65,6 +89,17 @@ export interface DirectPathHost {
   onFailure(error: unknown): void
 }
 
+/** A negotiation as its observer sees it. negotiation.ts describes these members. */
+export interface ObservedNegotiation {
+  readonly link: DirectLink
+  readonly shared: { readonly servers: IceServers; readonly connector: Connector }
+  readonly isPolite: boolean
+  readonly usesTurn: boolean
+  readonly state: NegotiationState['kind']
+  dispatch(input: Extract<NegotiationInput, { kind: 'skip' | 'replace' }>): void
+  sendSignal(signal: SignalFrame): void
+}
+
 /** Follows the negotiation of one link, and may steer it. */
 export interface NegotiationObserver {
   /** The host of the only TURN server to use, if the peers have chosen one. */
@@ -88,7 +123,7 @@ export interface DirectExtensions {
   /** Measures the client's network, and the paths of its links. */
   readonly probes?: {
     readonly nat: NatType | undefined
-    observe(negotiation: Negotiation): NegotiationObserver
+    observe(negotiation: ObservedNegotiation): NegotiationObserver
     networkChanged(): void
   }
 }

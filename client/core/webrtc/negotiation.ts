@@ -14,13 +14,11 @@ import {
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus } from '../base/status-report.ts'
-import type { PeerLink } from '../link/peer-link.ts'
-import type { Carrier } from '../link/secure-carriers.ts'
 import type { DirectConnections } from './direct-connections.ts'
-import type { DirectPath, DirectPathHost, NegotiationObserver } from './direct-path.ts'
+import type { DirectCarrier, DirectLink, DirectPath, DirectPathHost, NegotiationObserver, ObservedNegotiation } from './direct-path.ts'
 
-export class Negotiation {
-  readonly link: PeerLink
+export class Negotiation implements ObservedNegotiation {
+  readonly link: DirectLink
   /** What all direct connections of the client share. */
   readonly shared: DirectConnections
   /** True on exactly one side, which withdraws its offer if both make one at once. */
@@ -35,12 +33,12 @@ export class Negotiation {
   /** Counts the connections that have been closed, so that we can ignore what they report. */
   #generation = 0
 
-  readonly #carrier: Carrier = {
+  readonly #carrier: DirectCarrier = {
     via: 'direct',
     send: (frame, channel) => this.#connection?.send(channel, frame),
   }
 
-  constructor(link: PeerLink, shared: DirectConnections, isPolite: boolean) {
+  constructor(link: DirectLink, shared: DirectConnections, isPolite: boolean) {
     this.link = link
     this.shared = shared
     this.isPolite = isPolite
