@@ -45,8 +45,8 @@ export const CHOICES = {
   /** With `auto`, critical messages take two paths, unless the upload is slow. */
   redundancy: ['auto', 'off'],
   /**
-   * Whether unreliable messages are repeated on a lossy direct path. Both peers must turn it on,
-   * and a slow upload turns it off.
+   * Whether unreliable messages of up to 300 bytes are sent three times on a direct path. A slow
+   * upload turns it off.
    */
   errorCorrection: ['off', 'on'],
 } as const
@@ -126,8 +126,8 @@ export const NUMBERS = {
    */
   queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
   /**
-   * How long a room-wide message waits on the link to a slow member, who then gets `missed`. The
-   * call's `timeoutMs` applies if longer. Default: 300,000. Range: 1,000 to 300,000.
+   * How long a room-wide message waits on the link to a slow member. It then gets `missed`,
+   * unless the edge's log or the sender still has the message. Default: 300,000. Range: 1,000 to 300,000.
    */
   messageTtlMs: LINK_TTL_MS,
   /**

@@ -6,12 +6,12 @@
 // - `site` is a keyed hash of our public address, so peers can tell that they share an address.
 // - `ticket` names our internet provider, for the edge's statistics of direct connections.
 
+import type { Profile } from '../../../protocol/connections/paths/profile.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
-import type { Profile } from '../../../protocol/connections/paths/profile.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
-import { gather, type IceServers, type Negotiation, timeTurnServer } from '../../core/internals.ts'
+import { gather, type IceServers, type ObservedNegotiation, timeTurnServer } from '../../core/internals.ts'
 
 type EdgeInfo = IceServers['edges']['current']['info']
 
@@ -35,14 +35,14 @@ export class LocalNetwork {
   readonly #host: FeatureHost
   readonly #edges: IceServers['edges']
   readonly #servers: IceServers
-  readonly #direct: Negotiation['shared']
+  readonly #direct: ObservedNegotiation['shared']
   #knowledge: Knowledge = { kind: 'initial' }
   /** The latest measurement of the NAT, which may still be running. */
   #natMeasurement: Measurement<void> | undefined
   /** Keyed by the host of the TURN server. */
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
 
-  constructor(host: FeatureHost, direct: Negotiation['shared']) {
+  constructor(host: FeatureHost, direct: ObservedNegotiation['shared']) {
     this.#host = host
     this.#direct = direct
     this.#servers = direct.servers
