@@ -34,7 +34,6 @@ import {
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import { decodeStreams } from '../../protocol/core/streams/frames.ts'
-import { decodeProfile } from '../../protocol/core/webrtc/paths/profile.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
@@ -86,7 +85,6 @@ export const decoders: Decoders = {
     offeredPass: ofText(offeredPass),
   },
   'protocol/core/streams/frames.ts': { decodeStreams },
-  'protocol/core/webrtc/paths/profile.ts': { decodeProfile },
   'client/core/base/deflate.ts': {
     decompress: rejectingWith(
       (error) => 'code' in error || error.message.includes('size limit'),

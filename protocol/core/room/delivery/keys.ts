@@ -121,6 +121,7 @@ export class RoomKeys<Member extends KeyHolder> {
 
   #own: { readonly key: Promise<RoomKey>; readonly expiresAtMs: number } | undefined
   #shared: RoomKey | undefined
+  #enteredAtMs = 0
   /** The recent leaves and bans, each with the time until which an older key may still be used. */
   #leaves: { readonly atMs: number; readonly untilMs: number }[] = []
 
@@ -128,6 +129,7 @@ export class RoomKeys<Member extends KeyHolder> {
   /** What members have asked for that we could not give them yet. */
   readonly #requests = new Map<Member, Set<string>>()
   #isAskingScheduled = false
+  #isClosed = false
 
   constructor(host: KeysHost<Member>) {
     this.#host = host
@@ -147,6 +149,20 @@ export class RoomKeys<Member extends KeyHolder> {
     this.seenAtMs = Math.max(this.seenAtMs, atMs)
   }
 
+  /**
+   * Call this when the edge has welcomed us. If it counts us as new, others may have come and gone
+   * unseen, so we give up our shared key as after a leave.
+   */
+  onEntered(): void {
+    const sinceMs = this.#host.sinceMs()
+    if (sinceMs !== this.#enteredAtMs) {
+      this.#endSharedBy(this.#host.nowMs() + FORMER_HOLDER_MS)
+    }
+
+    this.#enteredAtMs = sinceMs
+    this.see(sinceMs)
+  }
+
   add(member: Member): void {
     this.see(member.sinceMs)
     this.#members.add(member)
@@ -163,17 +179,21 @@ export class RoomKeys<Member extends KeyHolder> {
     const lastOver = this.#leaves.findLast((leave) => leave.untilMs <= nowMs)
     this.#leaves = this.#leaves.filter((leave) => leave.untilMs > nowMs || leave === lastOver)
     this.#leaves.push({ atMs: this.seenAtMs, untilMs })
-
-    if (this.#shared !== undefined) {
-      this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, untilMs)
-    }
+    this.#endSharedBy(untilMs)
 
     if (member !== undefined) {
+      // Its requests go first, because unpinning serves the open ones, with keys made after its leave.
+      this.#requests.delete(member)
       this.#pin(member, 'messages', undefined)
       this.#members.delete(member)
       this.#inUse.delete(member)
-      this.#requests.delete(member)
       this.#own = undefined
+    }
+  }
+
+  #endSharedBy(atMs: number): void {
+    if (this.#shared !== undefined) {
+      this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, atMs)
     }
   }
 
@@ -209,8 +229,12 @@ export class RoomKeys<Member extends KeyHolder> {
         return undefined
       }
 
+      // If we were waiting for another member that named this key, its failure is not the sender's.
+      const isWishOfOther = (this.#wishes.get(id)?.sender ?? sender) !== sender
       key = await this.#wishFor(id, sender)
-      if (key === undefined) {
+
+      const mayTryAgain = isWishOfOther && this.#members.has(sender) && !this.#isClosed
+      if (key === undefined && !mayTryAgain) {
         return undefined
       }
     }
@@ -296,19 +320,19 @@ export class RoomKeys<Member extends KeyHolder> {
     const deadlines = laterLeaves.map(({ untilMs }) => Math.max(untilMs, nowMs))
     key.expiresAtMs = Math.min(nowMs + Math.min(usableMs, SHARED_LIFETIME_MS), ...deadlines)
 
-    if (this.#known.size < KNOWN_KEYS_MAX || this.#wishes.has(key.id) || key.readers.length === 0) {
-      this.#known.set(key.id, key)
+    const isShared = key.readers.length === 0 && key.secret !== undefined
+    const isFresher = isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)
+    const isWanted = this.#wishes.has(key.id) || (isFresher && this.#wishes.has(FRESH))
+    if (!isWanted && this.#known.size >= KNOWN_KEYS_MAX) {
+      return key
     }
 
+    this.#known.set(key.id, key)
     this.#fulfil(key.id, key)
 
-    const isShared = key.readers.length === 0 && key.secret !== undefined
-    if (isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)) {
+    if (isFresher) {
       // The one that it replaces is no longer ours to pass on for sending.
-      if (this.#shared !== undefined) {
-        this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, nowMs)
-      }
-
+      this.#endSharedBy(nowMs)
       this.#shared = key
       this.#fulfil(FRESH, key)
     }
@@ -346,7 +370,9 @@ export class RoomKeys<Member extends KeyHolder> {
       return this.#answer(from, message)
     }
 
-    const grants = message.grants.slice(0, REQUEST_IDS_MAX)
+    const grants = message.grants
+      .slice(0, REQUEST_IDS_MAX)
+      .filter(({ readers }) => readers.length <= SMALL_ROOM_PEERS_MAX)
     await Promise.all(grants.map((grant) => this.#accept(from, grant)))
 
     for (const id of message.refused) {
@@ -456,6 +482,8 @@ export class RoomKeys<Member extends KeyHolder> {
 
   /** Ends all waits, because the room has closed. */
   close(): void {
+    this.#isClosed = true
+
     for (const id of this.#wishes.keys()) {
       if (id !== FRESH) {
         this.#fulfil(id, undefined)
