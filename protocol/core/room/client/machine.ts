@@ -500,7 +500,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     // The edge forgets those who have left, so after a long absence it cannot know what we lack.
     const awayMs = welcome.nowMs - this.#clock.estimate(this.#answeredAtMs)
-    const wasAwayLong = !welcome.resumed && awayMs > LOG_RETENTION_MS
+    const wasAwayLong = welcome.sinceMs !== this.welcome?.sinceMs && awayMs > LOG_RETENTION_MS
     if (isRejoin && (welcome.hasGap || wasAwayLong)) {
       this.#emit({ kind: 'gap' })
     }

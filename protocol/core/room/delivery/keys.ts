@@ -121,6 +121,8 @@ export class RoomKeys<Member extends KeyHolder> {
 
   #own: { readonly key: Promise<RoomKey>; readonly expiresAtMs: number } | undefined
   #shared: RoomKey | undefined
+  /** The keys that have been `#shared`. */
+  readonly #sentWith = new WeakSet<RoomKey>()
   #enteredAtMs = 0
   /** The recent leaves and bans, each with the time until which an older key may still be used. */
   #leaves: { readonly atMs: number; readonly untilMs: number }[] = []
@@ -310,8 +312,10 @@ export class RoomKeys<Member extends KeyHolder> {
     const nowMs = this.#host.nowMs()
     this.#forgetOldKeys()
 
+    // We may have had it only for reading. But once we have sent with a key, nobody can extend it.
     const known = this.#known.get(derived.id)
-    if (known !== undefined && (known.secret || !derived.secret)) {
+    const isUpgrade = !known?.secret || (usableMs > 0 && !this.#sentWith.has(known))
+    if (known !== undefined && !(derived.secret && isUpgrade)) {
       return known
     }
 
@@ -334,6 +338,7 @@ export class RoomKeys<Member extends KeyHolder> {
       // The one that it replaces is no longer ours to pass on for sending.
       this.#endSharedBy(nowMs)
       this.#shared = key
+      this.#sentWith.add(key)
       this.#fulfil(FRESH, key)
     }
 
@@ -374,6 +379,12 @@ export class RoomKeys<Member extends KeyHolder> {
       .slice(0, REQUEST_IDS_MAX)
       .filter(({ readers }) => readers.length <= SMALL_ROOM_PEERS_MAX)
     await Promise.all(grants.map((grant) => this.#accept(from, grant)))
+
+    // Its best key is one that we may not use, and nobody else will have a better one.
+    const hasAnswered = grants.some(({ usableMs }) => usableMs > LEAD_MS)
+    if (hasAnswered && this.#wishes.get(FRESH)?.asked.has(from)) {
+      await this.#makeKey([])
+    }
 
     for (const id of message.refused) {
       if (this.#wishes.get(id)?.sender === from) {

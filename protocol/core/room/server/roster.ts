@@ -284,7 +284,7 @@ export class Roster {
       kind: 'welcome',
       version: WIRE_VERSION,
       resumed,
-      hasGap: this.#evictedUpToMs > fromMs || (!resumed && this.#hasTimedOut(member, membership)),
+      hasGap: this.#evictedUpToMs > fromMs || this.#wasOutside(member, membership),
       greeted,
       address: member.address,
       keepAliveMs: keepAliveIntervalMs(config),
@@ -327,19 +327,21 @@ export class Roster {
     return [welcome, ...replay, ...rights, ...rosterFrames([...ownEntry, ...revoked, ...others])]
   }
 
-  /** True if a member that joins anew had a membership that ended without its knowledge. */
-  #hasTimedOut(member: Member, { positionMs, credentials }: Membership): boolean {
-    const previous = [...this.#absent].findLast(
-      (other) => isSameEndpoint(other, member) && equalBytes(other.credentials, credentials),
-    )
-    if (previous?.state === 'timeout' && previous.changedAtMs > positionMs) {
-      return positionMs > 0
+  /**
+   * True if the client has been outside the room since its position. This does not depend on which
+   * socket began its new membership, because that socket's welcome may never have arrived.
+   */
+  #wasOutside(member: Member, { positionMs, credentials }: Membership): boolean {
+    if (positionMs === 0 || member.sinceMs <= positionMs) {
+      return false
     }
 
-    // Just after a restart, a position may be this high merely because the room's time had been
-    // ahead of the clock. No record can have expired by then.
-    const mayHaveExpired = this.#room.nowMs - this.#openedAtMs > RECONNECT_GRACE_MS
-    return positionMs >= this.#openedAtMs && (previous !== undefined || mayHaveExpired)
+    const hasLeftBefore = [...this.#absent].some(
+      (other) => isSameEndpoint(other, member) && equalBytes(other.credentials, credentials),
+    )
+
+    // After a restart, everybody begins a new membership, and is awaited for a grace period.
+    return hasLeftBefore || member.sinceMs > this.#openedAtMs + RECONNECT_GRACE_MS
   }
 
   /** After a restart, a member that has returned names the others that it expects back. */
