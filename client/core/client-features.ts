@@ -4,14 +4,19 @@
 // A *link* is the connection to one *endpoint* of a peer, such as a browser tab.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
+import type { KnownMember, Roster } from '../../protocol/core/room/client/roster.ts'
 import type { Receipt, To, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
 import type { Extensions } from './extensions.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { RoomConnection } from './room/room-connection.ts'
+
+/** The room that lists a member. */
+export interface ListingRoom {
+  readonly name: string
+  readonly machine: { readonly roster: Roster }
+}
 
 /** All features of one client. host/feature-registry.ts implements it. */
 export interface ClientFeatures {
@@ -37,7 +42,7 @@ export interface ClientFeatures {
    * Takes away the member's user id and rights if its key is not that user's, and restores them
    * once it is. Call this before trusting `member.access`.
    */
-  verifyMember(room: RoomConnection, member: KnownMember): void
+  verifyMember(room: ListingRoom, member: KnownMember): void
   /** Calls `verifyMember` for the members of all rooms. */
   verifyAllMembers(): void
   /** Updates the application's `room.unapproved` after this member has arrived or departed. */

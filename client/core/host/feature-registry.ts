@@ -13,14 +13,13 @@ import type { Endpoint } from '../base/endpoint.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { FeatureStatus } from '../base/status-report.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import type { ClientFeatures, SendListener } from '../client-features.ts'
+import type { ClientFeatures, SendListener, ListingRoom } from '../client-features.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { RoomConnection } from '../room/room-connection.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost } from './feature-host.ts'
@@ -279,7 +278,7 @@ class FeatureRegistry implements ClientFeatures {
   // The client calls impostors.ts through this class, so that a page without features does not
   // download that file.
 
-  verifyMember(room: RoomConnection, member: KnownMember): void {
+  verifyMember(room: ListingRoom, member: KnownMember): void {
     verifyMember(this.#client, room, member)
   }
 

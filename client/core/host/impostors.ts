@@ -10,8 +10,8 @@ import type { KnownMember, MemberAccess } from '../../../protocol/core/room/clie
 import { oncePerMicrotask } from '../base/machine-runner.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { WaypostClient } from '../client.ts'
+import type { ListingRoom } from '../client-features.ts'
 import { ALL_DENIED } from '../link/peer-link.ts'
-import type { RoomConnection } from '../room/room-connection.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 export function verifyAllMembers(client: WaypostClient): void {
@@ -25,7 +25,7 @@ export function verifyAllMembers(client: WaypostClient): void {
 /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
 export function verifyMember(
   client: WaypostClient,
-  connection: RoomConnection,
+  connection: ListingRoom,
   member: KnownMember,
 ): void {
   const { access } = member

@@ -8,24 +8,16 @@
 // The proof covers the member's connection key. Whoever replays it therefore cannot sign a card for
 // that member, even with its stolen identity, and gets no link either.
 
-import { hmac } from '@noble/hashes/hmac.js'
-import { sha256 } from '@noble/hashes/sha2.js'
-import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { concat } from '../../../protocol/core/base/bytes.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
+import { PROOF_BYTES, passwordTag, prove } from '../../../protocol/core/crypto/password-proofs.ts'
 import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
-import type { EndpointIds } from '../../../protocol/core/identity/credentials.ts'
 import type { RoomEvent } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { nowMs } from '../base/clock.ts'
 import { requireSubtle } from '../base/platform.ts'
 import type { ClientServices } from './client-services.ts'
 import type { EventFilter, RoomConnection } from './room-connection.ts'
-
-const PROOF_LABEL = utf8('waypost/1 room password proof')
-const TAG_LABEL = utf8('waypost/1 room password tag')
-const PROOF_BYTES = 32
-const TAG_BYTES = 16
 
 interface ProtectedRoom {
   readonly password: unknown
@@ -49,8 +41,7 @@ export async function protectRoom(
   const { bytes: peer, session } = owner.parts.identity
   const proof = prove(key, { peer, session }, credentials)
 
-  // The edge sees the tag, but can compute neither the key nor a proof from it.
-  connection.setPasswordTag(toBase64url(hmac(sha256, key, TAG_LABEL).subarray(0, TAG_BYTES)))
+  connection.setPasswordTag(passwordTag(key))
   connection.setFilter(filter)
   connection.dispatch({ kind: 'setCredentials', credentials: concat([credentials, proof]) })
   return filter
@@ -95,9 +86,4 @@ export class PasswordFilter implements EventFilter {
       this.#owner.dropped('not-a-member')
     }
   }
-}
-
-/** Returns the proof for a member's credentials, which then follows them. */
-function prove(key: Uint8Array, { peer, session }: EndpointIds, credentials: Uint8Array) {
-  return hmac(sha256, key, concat([PROOF_LABEL, peer, session, credentials]))
 }
