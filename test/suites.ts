@@ -25,7 +25,7 @@ const EXPENSIVE = [
   'contract/{documents/durability,mail/devices,mail/outcomes}.sim',
   'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
   'core/load-balancing/strategies.sim',
-  'core/room/{client/send-queue,host.sim,server/invariants}',
+  'core/room/{broadcasts.sim,client/send-queue,host.sim,server/invariants}',
   'core/streams/schedules',
   'dag/dag.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',

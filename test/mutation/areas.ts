@@ -20,6 +20,25 @@ export interface Area {
 const within = (folder: string, ...names: string[]) => names.map((name) => `${folder}/${name}`)
 
 export const AREAS: Readonly<Record<string, Area>> = {
+  'pair-keys': {
+    mutate: ['protocol/core/link/crypto/pair-keys.ts', 'protocol/core/identity/credentials.ts'],
+    tests: ['test/core/link/{golden,pair-keys}.test.ts'],
+  },
+  lanes: {
+    mutate: [
+      'protocol/core/link/incoming-lane.ts receive takeAck #skipTo #hasRoomFor #append',
+      'protocol/core/link/outgoing-lane.ts acknowledge withdraw #cut',
+      'protocol/core/link/machine.ts addDatagram',
+    ],
+    tests: ['test/core/link/machine.test.ts'],
+  },
+  'room-keys': {
+    mutate: [
+      'protocol/core/room/delivery/frames.ts sealFrame readFrame describe',
+      'protocol/core/room/delivery/keys.ts remove #accept #mayRead #isPresenceKey deriveKey',
+    ],
+    tests: ['test/core/room/delivery/{golden,key-attacks}.test.ts'],
+  },
   access: {
     mutate: [
       ...within('protocol/core/access', 'access.ts', 'lease.ts'),
@@ -92,10 +111,10 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   passwords: {
     mutate: [
-      ...within('protocol/core/crypto', 'room-password.ts', 'passphrase-key.ts'),
+      ...within('protocol/core/crypto', 'room-password.ts', 'password-proofs.ts', 'passphrase-key.ts'),
       'protocol/topics/crypto/password.ts',
     ],
-    tests: ['test/core/crypto/passwords.test.ts', 'test/topics/password.test.ts'],
+    tests: ['test/core/crypto/passwords.test.ts', 'test/core/room/golden-password.test.ts', 'test/topics/password.test.ts'],
   },
 }
 

@@ -19,8 +19,6 @@ import {
 } from '../../../protocol/core/link/machine.ts'
 import { World as Clock } from '../../sim/simulator.ts'
 
-export { seeded } from '../../support/seeded-random.ts'
-
 export const PATHS = ['relay', 'direct'] as const
 const SETTINGS = { queueMessagesMax: LINK_QUEUE_MESSAGES_MAX, messageTtlMs: LINK_TTL_MS }
 
