@@ -39,7 +39,14 @@ import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/clie
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { tryDecodeSignal } from '../../protocol/core/wire/signal-frames.ts'
-import { type Decoders, ofCodec, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
+import {
+  type Decoders,
+  ofCodec,
+  ofJson,
+  ofText,
+  rejectingWith,
+  roundTrip,
+} from '../support/decoder.ts'
 
 const ORIGIN = { room: 'lobby', session: new Uint8Array(16), stay: 1 }
 

@@ -111,10 +111,19 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   passwords: {
     mutate: [
-      ...within('protocol/core/crypto', 'room-password.ts', 'password-proofs.ts', 'passphrase-key.ts'),
+      ...within(
+        'protocol/core/crypto',
+        'room-password.ts',
+        'password-proofs.ts',
+        'passphrase-key.ts',
+      ),
       'protocol/topics/crypto/password.ts',
     ],
-    tests: ['test/core/crypto/passwords.test.ts', 'test/core/room/golden-password.test.ts', 'test/topics/password.test.ts'],
+    tests: [
+      'test/core/crypto/passwords.test.ts',
+      'test/core/room/golden-password.test.ts',
+      'test/topics/password.test.ts',
+    ],
   },
 }
 

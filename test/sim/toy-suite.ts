@@ -1,7 +1,7 @@
 // An insecure replacement for cryptography. It has every function of a suite, with the right sizes,
 // but uses a single hash. It hides nothing, and anyone can forge its signatures. It is fast enough
-// to run a hundred thousand schedules with real cryptography. Those schedules are also reproducible,
-// because the suite does all its work synchronously. Only simulations may import it.
+// to run a hundred thousand schedules with real cryptography. Those schedules are also
+// reproducible, because the suite does all its work synchronously. Only simulations may import it.
 
 import { hash } from 'node:crypto'
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'

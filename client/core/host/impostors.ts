@@ -35,8 +35,7 @@ export function verifyMember(
 
   // An impostor's access keeps the edge's original in `stated`. We always judge the original.
   const stated = access.stated ?? access
-  const isImpostor =
-    stated.userId !== undefined && hasWrongKey(client, member, stated.userId)
+  const isImpostor = stated.userId !== undefined && hasWrongKey(client, member, stated.userId)
   const wasImpostor = access.isImpostor ?? false
   if (isImpostor === wasImpostor) {
     return

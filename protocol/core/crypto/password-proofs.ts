@@ -1,6 +1,6 @@
-// What a member derives from the key of a room's password (room-password.ts): a *tag* for the room's
-// address, and a *proof* for the other members. Both are synchronous, so that checking a proof
-// cannot reorder a room's events.
+// What a member derives from the key of a room's password (room-password.ts): a *tag* for the
+// room's address, and a *proof* for the other members. Both are synchronous, so that checking a
+// proof cannot reorder a room's events.
 
 import { hmac } from '@noble/hashes/hmac.js'
 import { sha256 } from '@noble/hashes/sha2.js'

@@ -3,10 +3,10 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
-import { RoomConnection } from '../../../client/core/room/room-connection.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { getLinks } from '../../../client/core/internals.ts'
+import { RoomConnection } from '../../../client/core/room/room-connection.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
@@ -74,7 +74,12 @@ async function intrude(waypost: Waypost, name: string): Promise<Room> {
 
 /** Joins the protected room as a member that claims to have the password. */
 async function attack(room: string, credentials: Uint8Array) {
-  const membership = { positionMs: 0, wantsReplay: true, mark: { number: 0, seenAtMs: 0 }, credentials }
+  const membership = {
+    positionMs: 0,
+    wantsReplay: true,
+    mark: { number: 0, seenAtMs: 0 },
+    credentials,
+  }
   const address = `${room}?tag=${await tagOf(room)}`
   const member = await NodeMember.join(edge.url, address, { ...newJoin(), membership })
   attackers.push(member)

@@ -96,7 +96,8 @@ describe('cryptography in Chromium', () => {
       const { native } = await cryptography.everySuite()
       const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }
       const gcm = { key: (bytes: Uint8Array) => native.gcm.key(bytes.toReversed()) }
-      return (await cryptography.differential({ right: native, wrong: { ...native, aead, gcm } })).wrong
+      return (await cryptography.differential({ right: native, wrong: { ...native, aead, gcm } }))
+        .wrong
     })
 
     expect(wrong.filter((what) => what.startsWith('aead, right with wrong'))).not.toEqual([])

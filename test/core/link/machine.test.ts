@@ -75,8 +75,16 @@ const lane = fc.constantFrom<Lane>('messages', 'streams')
 const size = fc.constantFrom(4, 4, 500, FRAGMENT_BYTES_MAX, 150_000)
 const path = fc.constantFrom(...PATHS)
 
-const sending = fc.tuple(size, lane).map(([bytes, lane]): Step => (pair) => pair.send(bytes, { lane }))
-const waiting = fc.constantFrom(1, 30, 400, 3_000).map((ms): Step => (pair) => pair.after(ms))
+const sending = fc.tuple(size, lane).map(
+  ([bytes, lane]): Step =>
+    (pair) =>
+      pair.send(bytes, { lane }),
+)
+const waiting = fc.constantFrom(1, 30, 400, 3_000).map(
+  (ms): Step =>
+    (pair) =>
+      pair.after(ms),
+)
 
 /** These excuse the messages that are under way from arriving, but not from the other rules. */
 const disturbing = fc.tuple(fc.constantFrom('cancel', 'a', 'b'), fc.nat()).map(
@@ -98,8 +106,22 @@ const disturbing = fc.tuple(fc.constantFrom('cancel', 'a', 'b'), fc.nat()).map(
 const step = fc.oneof(
   { weight: 8, arbitrary: sending },
   { weight: 6, arbitrary: waiting },
-  { weight: 2, arbitrary: path.map((name): Step => (pair) => pair.opens(name)) },
-  { weight: 1, arbitrary: path.map((name): Step => (pair) => pair.breaks(name)) },
+  {
+    weight: 2,
+    arbitrary: path.map(
+      (name): Step =>
+        (pair) =>
+          pair.opens(name),
+    ),
+  },
+  {
+    weight: 1,
+    arbitrary: path.map(
+      (name): Step =>
+        (pair) =>
+          pair.breaks(name),
+    ),
+  },
   { weight: 1, arbitrary: disturbing },
 )
 

@@ -1,9 +1,9 @@
 // Attacks on cards, keys and sealed frames by whoever carries them, with real cryptography.
 
 import { describe, expect, it } from 'vitest'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { type IdentityKind, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { CREDENTIALS, checkCredentials } from '../../../protocol/core/identity/credentials.ts'
 import type { OwnKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'
@@ -70,7 +70,10 @@ describe.each(['ephemeral', 'persistent'] as const)('with an identity that is %s
 describe('a thief who has a persistent identity', () => {
   it("cannot take the place of its owner's running endpoint", async () => {
     const { ada, bobs } = await meet('persistent')
-    const [adas, thiefs] = [await cardOf(ada), await cardOf(await createEndpoint(suite, 1, 'persistent'))]
+    const [adas, thiefs] = [
+      await cardOf(ada),
+      await cardOf(await createEndpoint(suite, 1, 'persistent')),
+    ]
 
     // The thief can certify its own connection key, and can copy the rest of the credentials.
     const connectionKeyAt = SIZES.idPreimage + 16
@@ -136,7 +139,10 @@ describe('after a card has been replaced', () => {
     expect([bobs.keys.isOutdated, await bobs.tryOpen(old)]).toEqual([true, utf8('old')])
     await exchange(bobs, adas)
 
-    for (const [link, frames] of [[adas, toAda], [bobs, toBob]] as const) {
+    for (const [link, frames] of [
+      [adas, toAda],
+      [bobs, toBob],
+    ] as const) {
       for (const frame of frames) {
         await link.receive(frame)
       }

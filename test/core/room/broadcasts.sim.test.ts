@@ -16,18 +16,21 @@ async function restartEdge(): Promise<void> {
 }
 
 describe.each(ROOM_SIZES)('in a room of %i', (size) => {
-  it.each([true, false])('a restart causes no event if all return (relay only: %s)', async (relayOnly) => {
-    const { ada, bob, members } = await fillRoom(team, size, { relayOnly })
-    await ada.tab.run(() => ada.chat.send('before'))
-    await team.advance(SECOND)
+  it.each([true, false])(
+    'a restart causes no event if all return (relay only: %s)',
+    async (relayOnly) => {
+      const { ada, bob, members } = await fillRoom(team, size, { relayOnly })
+      await ada.tab.run(() => ada.chat.send('before'))
+      await team.advance(SECOND)
 
-    await restartEdge()
-    await ada.tab.run(() => ada.chat.send('after'))
-    await team.advance(MINUTE)
+      await restartEdge()
+      await ada.tab.run(() => ada.chat.send('after'))
+      await team.advance(MINUTE)
 
-    expect(bob.received).toEqual(['before', 'after'])
-    expect(members.flatMap(({ events }) => events)).toEqual([])
-  })
+      expect(bob.received).toEqual(['before', 'after'])
+      expect(members.flatMap(({ events }) => events)).toEqual([])
+    },
+  )
 
   it('a broadcast that only the lost log held is fetched from its sender', async () => {
     const { ada, bob, members } = await fillRoom(team, size)

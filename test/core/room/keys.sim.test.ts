@@ -40,7 +40,12 @@ function ban({ id }: Member): void {
   const request = new FakeRequest('https://edge.test/network/blacklist', {
     method: 'POST',
     headers: { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' },
-    body: JSON.stringify({ network: 'default', id, reason: 'admin', untilMs: team.world.nowMs + HOUR }),
+    body: JSON.stringify({
+      network: 'default',
+      id,
+      reason: 'admin',
+      untilMs: team.world.nowMs + HOUR,
+    }),
   })
 
   team.edge.realm.after(0, () => void team.edge.answer(request))
@@ -128,7 +133,9 @@ it('a newcomer in a small room cannot read a recording of what was sent before',
   const atBob = new EdgeInClient(bob)
   await say(ada, 'before')
   await team.advance(SECOND)
-  const recording = atBob.recording.filter((event) => 'frameKind' in event && event.frameKind === 'logged')
+  const recording = atBob.recording.filter(
+    (event) => 'frameKind' in event && event.frameKind === 'logged',
+  )
 
   // An honest client would skip frames from before its join without trying them.
   const eve = await join(team, 'eve')

@@ -4,7 +4,15 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { RoomEvent } from '../../../protocol/core/room/client/machine.ts'
-import { enter, fillRoom, join, type Member, numbers, ROOM_SIZES, watch } from '../../contract/members.ts'
+import {
+  enter,
+  fillRoom,
+  join,
+  type Member,
+  numbers,
+  ROOM_SIZES,
+  watch,
+} from '../../contract/members.ts'
 import { MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { flipped } from '../../support/tampering.ts'
 import { clientOf, EdgeInClient } from './edge-in-client.ts'
@@ -51,7 +59,9 @@ describe.each(ROOM_SIZES)('in a room of %i, the edge', (size) => {
 
     const edge = new EdgeInClient(bob)
     edge.rewrite = (event) =>
-      isFrame(event) ? [{ ...event, payload: flipped(event.payload, 4 * event.payload.length) }] : [event]
+      isFrame(event)
+        ? [{ ...event, payload: flipped(event.payload, 4 * event.payload.length) }]
+        : [event]
     await talk(ada, bob, 11)
     expect(bob.received).toEqual(['met'])
 

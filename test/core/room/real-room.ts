@@ -62,7 +62,9 @@ function meterSockets() {
 }
 
 function isPairKey(frame: Uint8Array): boolean {
-  return frame[0] === FRAME.relay && t.tryDecode(LINK_FRAME, frame.subarray(PAYLOAD_AT))?.kind === 'key'
+  return (
+    frame[0] === FRAME.relay && t.tryDecode(LINK_FRAME, frame.subarray(PAYLOAD_AT))?.kind === 'key'
+  )
 }
 
 async function waitUntil(what: string, isDone: () => boolean): Promise<void> {

@@ -22,7 +22,11 @@ import {
   REJECTION,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
-import { encodeSignal, type SignalFrame, tryDecodeSignal } from '../../../protocol/core/wire/signal-frames.ts'
+import {
+  encodeSignal,
+  type SignalFrame,
+  tryDecodeSignal,
+} from '../../../protocol/core/wire/signal-frames.ts'
 import { readPass } from '../../support/passes.ts'
 import {
   annotated,

@@ -7,8 +7,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { buildMerkleTree, isInTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import { hex } from '../../core/crypto/golden.ts'
-import { flipped } from '../../support/tampering.ts'
 import { cases } from '../../support/cases.ts'
+import { flipped } from '../../support/tampering.ts'
 
 const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {
   const hash = createHash('sha256')

@@ -28,8 +28,8 @@ import {
 } from '../../../protocol/mail/limits.ts'
 import { repositoryPath } from '../../../scripts/paths.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
-import { flipped, patched } from '../../support/tampering.ts'
 import { cases } from '../../support/cases.ts'
+import { flipped, patched } from '../../support/tampering.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
 import { packPrekeys, unpackPrekeys } from './stored-state.ts'
 

@@ -61,7 +61,9 @@ beforeEach(async () => {
 
   isStalled = false
   transmitted = ''
-  const link = team.sdk.getClient(ada.waypost).links.findRecipient(eve.waypost.id, 'send') as PeerLink
+  const link = team.sdk
+    .getClient(ada.waypost)
+    .links.findRecipient(eve.waypost.id, 'send') as PeerLink
   const { keys } = fieldOf(link, '#secure') as SecureCarriers
   const seal = keys.seal.bind(keys)
   keys.seal = (packet) => {

@@ -67,8 +67,7 @@ const REACH: Readonly<Record<string, Reach>> = {
 // Folders that do cryptography may import noble, for algorithms that platforms lack. They may also
 // await, because cryptography is asynchronous in every runtime. Machines request cryptographic
 // operations through effects.
-const CRYPTO_FOLDER =
-  /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity|room\/delivery))\//
+const CRYPTO_FOLDER = /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity|room\/delivery))\//
 
 // These features run only in Node.
 const NODE_FOLDER = /^client\/node\//

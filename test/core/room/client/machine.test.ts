@@ -345,7 +345,11 @@ describe('the send window', () => {
   function sendIntoBacklog(scenario: Scenario, messages: number): Scenario {
     for (let sent = 0; sent < messages; sent++) {
       scenario
-        .dispatch({ kind: 'append', mark: { number: sent, seenAtMs: 0 }, payload: new Uint8Array(6) })
+        .dispatch({
+          kind: 'append',
+          mark: { number: sent, seenAtMs: 0 },
+          payload: new Uint8Array(6),
+        })
         .says({ kind: 'swept', nowMs: 1 })
         .after(20, 'dead')
     }
@@ -456,9 +460,7 @@ describe('the roster', () => {
     const scenario = joined(1).says(becomes(member(1), 'reconnecting'))
     expect(scenario.after(HOUR_MS).here.size).toBe(1)
     expect(scenario.machine.canReach(toBase64url(session))).toBe(false)
-    expect(scenario.says(becomes(member(1), 'timeout')).here.size).toBe(
-      0,
-    )
+    expect(scenario.says(becomes(member(1), 'timeout')).here.size).toBe(0)
   })
 
   it('sweeps at the time that the room has asked for', () => {
@@ -527,7 +529,10 @@ describe('a client that reconnects', () => {
   it('gives up on a replay that it has twice failed to download', () => {
     const scenario = reconnecting()
     for (let attempt = 0; attempt < 2; attempt++) {
-      scenario.says(WELCOME).closes().after(4 * RECONNECT_BASE_MS)
+      scenario
+        .says(WELCOME)
+        .closes()
+        .after(4 * RECONNECT_BASE_MS)
     }
 
     expect(scenario.membership?.wantsReplay).toBe(false)
@@ -615,7 +620,11 @@ describe('sent frames', () => {
     }
 
     moveCursor(3_000)
-    scenario.dispatch({ kind: 'append', mark: { number: 1, seenAtMs: 0 }, payload: new Uint8Array(100) })
+    scenario.dispatch({
+      kind: 'append',
+      mark: { number: 1, seenAtMs: 0 },
+      payload: new Uint8Array(100),
+    })
     moveCursor(500)
     expect(scenario.sent('append')).toHaveLength(1)
   })
