@@ -122,7 +122,9 @@ export class RtcConnection {
     this.#sendCandidates()
   }
 
-  /** Adds a candidate of the peer if it is usable. It is held until the remote description is set. */
+  /**
+   * Adds a candidate of the peer if it is usable. It is held until the remote description is set.
+   */
   addCandidate(candidate: string): void {
     const isAdmitted = this.#peerCandidates.tryAdmit(candidate)
     if (isAdmitted && this.#remoteDescription !== undefined) {

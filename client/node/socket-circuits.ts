@@ -2,10 +2,10 @@
 // (introductions.ts). Such a socket takes the place of a room at the edge, and relays the link's
 // frames. The core calls a relay that a feature provides a *circuit*.
 //
-// Anyone can claim an endpoint's id. So every socket with that claim becomes a circuit, until one is
-// *proven* by a frame that only the endpoint can have made. The link then answers on that one, and
-// further sockets are refused. An impostor can therefore neither keep the real peer out, nor take
-// its place.
+// Anyone can claim an endpoint's id. So every socket with that claim becomes a circuit, until one
+// is *proven* by a frame that only the endpoint can have made. The link then answers on that one,
+// and further sockets are refused. An impostor can therefore neither keep the real peer out, nor
+// take its place.
 
 import type { Address } from '../../protocol/node/addresses.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'

@@ -1,6 +1,6 @@
 // Forward error correction for the datagrams on a direct connection. A relay needs none, because it
-// runs over TCP. It is off by default, because WebRTC retransmits a lost datagram twice, and we have
-// measured no gain on top of that (docs/measurements.md).
+// runs over TCP. It is off by default, because WebRTC retransmits a lost datagram twice, and we
+// have measured no gain on top of that (docs/measurements.md).
 //
 // As in RFC 2198, copies of a datagram travel with later ones. The receiver needs nothing for this,
 // since a link drops every datagram that it has had before.

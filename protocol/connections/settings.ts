@@ -126,8 +126,8 @@ export const NUMBERS = {
    */
   queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
   /**
-   * How long a room-wide message waits on the link to a slow member. It then gets `missed`,
-   * unless the edge's log or the sender still has the message. Default: 300,000. Range: 1,000 to 300,000.
+   * How long a room-wide message waits on the link to a slow member. It then gets `missed`, unless
+   * the edge's log or the sender still has the message. Default: 300,000. Range: 1,000 to 300,000.
    */
   messageTtlMs: LINK_TTL_MS,
   /**

@@ -11,7 +11,12 @@ import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { inferNatType, type NatType, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
-import { gather, type IceServers, type ObservedNegotiation, timeTurnServer } from '../../core/internals.ts'
+import {
+  gather,
+  type IceServers,
+  type ObservedNegotiation,
+  timeTurnServer,
+} from '../../core/internals.ts'
 
 type EdgeInfo = IceServers['edges']['current']['info']
 

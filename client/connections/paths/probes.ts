@@ -3,7 +3,7 @@
 
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { FeatureHost } from '../../core/index.ts'
-import type { ObservedNegotiation, NegotiationObserver } from '../../core/internals.ts'
+import type { NegotiationObserver, ObservedNegotiation } from '../../core/internals.ts'
 import { type AttemptReporter, createAttemptReporter } from './attempt-reports.ts'
 import { LocalNetwork } from './local-network.ts'
 import { ProfileExchange } from './profile-exchange.ts'

@@ -19,7 +19,7 @@ import {
   PROBE_DELAY_MS,
   RELAY_CENTS,
 } from '../../../protocol/core/webrtc/paths/limits.ts'
-import type { ObservedNegotiation, NegotiationObserver } from '../../core/internals.ts'
+import type { NegotiationObserver, ObservedNegotiation } from '../../core/internals.ts'
 import type { AttemptReporter } from './attempt-reports.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { TurnChoice } from './turn-choice.ts'

@@ -7,7 +7,10 @@ import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
 import type { LinkObserver } from '../../../protocol/core/link/machine.ts'
-import type { NegotiationInput, NegotiationState } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type {
+  NegotiationInput,
+  NegotiationState,
+} from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { SignalFrame } from '../../../protocol/core/wire/signal-frames.ts'
 import type { Endpoint } from '../base/endpoint.ts'
@@ -118,7 +121,9 @@ export interface NegotiationObserver {
 export interface DirectExtensions {
   /** Replaces the browser's WebRTC. Supply it before the client has any link. */
   readonly connector?: Connector
-  /** With this many direct connections, the client declines further ones that only features need. */
+  /**
+   * With this many direct connections, the client declines further ones that only features need.
+   */
   readonly featureLinksMax?: number
   /** Measures the client's network, and the paths of its links. */
   readonly probes?: {

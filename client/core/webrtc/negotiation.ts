@@ -15,7 +15,14 @@ import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus } from '../base/status-report.ts'
 import type { DirectConnections } from './direct-connections.ts'
-import type { DirectCarrier, DirectLink, DirectPath, DirectPathHost, NegotiationObserver, ObservedNegotiation } from './direct-path.ts'
+import type {
+  DirectCarrier,
+  DirectLink,
+  DirectPath,
+  DirectPathHost,
+  NegotiationObserver,
+  ObservedNegotiation,
+} from './direct-path.ts'
 
 export class Negotiation implements ObservedNegotiation {
   readonly link: DirectLink

@@ -28,7 +28,8 @@ export class BrowserConnector implements Connector {
 
   /**
    * Creates a spare connection while the first room is being joined. The first peer then need not
-   * wait for the browser to start its WebRTC stack, make a certificate and ask STUN for our address.
+   * wait for the browser to start its WebRTC stack, make a certificate and ask STUN for our
+   * address.
    */
   async prepare(servers: IceServers, closed: AbortSignal | undefined): Promise<void> {
     if (closed?.aborted) {

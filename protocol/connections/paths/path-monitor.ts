@@ -81,7 +81,8 @@ export class PathMonitor implements LinkObserver {
   takeParts(isRelayUp: boolean, nowMs: number): [PathName, Part][] {
     const parts = this.#copies.splice(0).map((copy): [PathName, Part] => ['direct', copy])
 
-    // High jitter suggests loss. Adding it makes a comparison, which measures the loss, more likely.
+    // High jitter suggests loss. Adding it makes a comparison, which measures the loss, more
+    // likely.
     const { roundTripMs, silentSinceMs } = this.#direct
     const isKnownToWork = roundTripMs !== undefined && silentSinceMs === undefined
     const directMs = isKnownToWork ? roundTripMs + 2 * this.#jitterMs : undefined
