@@ -1,5 +1,5 @@
-// The algorithms of links and rooms from `node:crypto`, with which the golden tests check our bytes.
-// Nothing here shares code with Waypost or with noble.
+// The algorithms of links and rooms from `node:crypto`, with which the golden tests check our
+// bytes. Nothing here shares code with Waypost or with noble.
 
 import * as node from 'node:crypto'
 

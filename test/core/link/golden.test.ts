@@ -62,7 +62,10 @@ function checkSignatures(signer: Party, context: string, message: Uint8Array, fr
 
 describe.each(KINDS)('Node agrees with an endpoint whose identity is %s', (kind) => {
   it('on its ids and credentials', async () => {
-    const { peer, session, sessionSecret, compactKey, connectionKey } = await createParty('ada', kind)
+    const { peer, session, sessionSecret, compactKey, connectionKey } = await createParty(
+      'ada',
+      kind,
+    )
     const { preimage, publicKey } = compactKey
     const { credentials } = connectionKey
 

@@ -1,5 +1,5 @@
-// Hostile members against the keys of a large room. proofs/room-keys.pv has the rules about who gets
-// a key. These tests cover the order of steps and the limits, which the model leaves out.
+// Hostile members against the keys of a large room. proofs/room-keys.pv has the rules about who
+// gets a key. These tests cover the order of steps and the limits, which the model leaves out.
 
 import { expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
