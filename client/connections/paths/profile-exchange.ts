@@ -6,12 +6,20 @@
 // *site*), and what it knows about TURN servers. An *attempt* is one try to connect directly.
 
 import { PathMonitor } from '../../../protocol/connections/paths/path-monitor.ts'
-import { type Profile, parseProfile, skipReason } from '../../../protocol/connections/paths/profile.ts'
+import {
+  type Profile,
+  parseProfile,
+  skipReason,
+} from '../../../protocol/connections/paths/profile.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { SkipReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
-import { EXPLORED_SHARE, PROBE_DELAY_MS, RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
-import type { Negotiation, NegotiationObserver } from '../../core/internals.ts'
+import {
+  EXPLORED_SHARE,
+  PROBE_DELAY_MS,
+  RELAY_CENTS,
+} from '../../../protocol/core/webrtc/paths/limits.ts'
+import type { ObservedNegotiation, NegotiationObserver } from '../../core/internals.ts'
 import type { AttemptReporter } from './attempt-reports.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { TurnChoice } from './turn-choice.ts'
@@ -25,7 +33,7 @@ interface ProfileOptions {
 type AttemptOutcome = 'opened' | 'unreachable'
 
 export class ProfileExchange implements NegotiationObserver {
-  readonly #negotiation: Negotiation
+  readonly #negotiation: ObservedNegotiation
   readonly #repeatsDatagrams: () => boolean
   readonly #network: LocalNetwork
   readonly #reportAttempt: AttemptReporter
@@ -45,7 +53,7 @@ export class ProfileExchange implements NegotiationObserver {
   /** Set while the first NAT measurement is being put off. */
   #measurementTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(negotiation: Negotiation, options: ProfileOptions) {
+  constructor(negotiation: ObservedNegotiation, options: ProfileOptions) {
     this.#negotiation = negotiation
     this.#repeatsDatagrams = options.repeatsDatagrams
     this.#network = options.network
