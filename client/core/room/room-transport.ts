@@ -44,6 +44,7 @@ import type { Fields, Via } from '../api.ts'
 import { leaseClockMs, nowMs } from '../base/clock.ts'
 import { type Endpoint, endpointKey } from '../base/endpoint.ts'
 import { oncePerMicrotask } from '../base/machine-runner.ts'
+import { oncePer } from '../base/once-per.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
 import { type ReceivedMessage, readMessage, rejectAndCount } from '../channels/messages.ts'
 import { type Handling, UNACKNOWLEDGED } from '../link/handling.ts'
@@ -55,6 +56,16 @@ import { setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** We remember what this many former members have sent, so that the edge cannot repeat it. */
 const FORMER_SENDERS_MAX = 1_000
+
+/**
+ * The same for the members of rooms that a client has left, in case it joins them again. This has
+ * the number of each one's last broadcast, by `toStayKey`.
+ */
+const getLastBroadcasts = oncePer(
+  (_client: ClientServices) => new BoundedMap<string, number>(4 * FORMER_SENDERS_MAX),
+)
+
+const toStayKey = ({ member, origin }: Sender) => `${endpointKey(member)} ${origin.stay}`
 
 /** If this many of a member's unreliable frames are being opened, further ones are dropped. */
 const UNRELIABLE_OPENING_MAX = 32
@@ -213,7 +224,7 @@ export class RoomTransport {
     // Even a guest may have a key, from an earlier stay as a member.
     const isBanned = departure === 'revoked'
     const wasHolder = this.#keys.has(member)
-    if (wasHolder || isBanned) {
+    if (wasHolder || (isBanned && atMs > 0)) {
       this.#keys.remove(wasHolder ? member : undefined, atMs, { isBanned })
       this.#renewOwnKeySoon()
     }
@@ -299,6 +310,9 @@ export class RoomTransport {
 
     this.#formerSenders.delete(key)
     this.#senders.set(key, sender)
+
+    const number = getLastBroadcasts(this.#client).get(toStayKey(sender)) ?? 0
+    sender.inbox.learn({ number, seenAtMs: 0 }, false)
   }
 
   /** Also finds a member that has left. */
@@ -788,8 +802,13 @@ export class RoomTransport {
     this.#waiting.clear()
     this.#keys.close()
 
-    for (const { inbox } of [...this.#senders.values(), ...this.#formerSenders.values()]) {
+    for (const sender of [...this.#formerSenders.values(), ...this.#senders.values()]) {
+      const { inbox } = sender
       inbox.clear()
+
+      if (inbox.lastAdded > 0) {
+        getLastBroadcasts(this.#client).set(toStayKey(sender), inbox.lastAdded)
+      }
     }
   }
 

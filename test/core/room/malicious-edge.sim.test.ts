@@ -79,6 +79,25 @@ describe.each(ROOM_SIZES)('in a room of %i, the edge', (size) => {
 })
 
 describe('the edge', () => {
+  it('gets nothing delivered again to a member that has left and joined again', async () => {
+    const { ada, bob } = await fillRoom(team, 12)
+    const before = new EdgeInClient(bob)
+    await talk(ada, bob, 4)
+    await bob.tab.run(() => bob.room.close())
+
+    // It dates the new stay back, so that the old broadcasts seem to be meant for it.
+    const returned = await enter(bob.tab)
+    const edge = new EdgeInClient(returned)
+    edge.connection.machine.firstSinceMs = 1
+
+    const logged = before.recording.filter(isFrame).filter((event) => event.frameKind === 'logged')
+    edge.inject(...logged)
+    await team.advance(MINUTE)
+
+    expect(logged).toHaveLength(2)
+    expect(returned.received).toEqual([])
+  })
+
   it('can pass a link’s frames to the wrong member, who cannot open them', async () => {
     const { ada, bob, cy } = await fillRoom(team)
     const [atBob, atCy] = [new EdgeInClient(bob), new EdgeInClient(cy)]

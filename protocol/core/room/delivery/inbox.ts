@@ -54,6 +54,8 @@ interface Sequence<Message> {
 export class Inbox<Message> {
   /** The tag of the fences that are meant for us. */
   alias: number | undefined
+  /** The highest number of a broadcast that has been added. */
+  lastAdded = 0
   /** The broadcasts that have arrived, and are being checked or are waiting for their key. */
   readonly opening = new Set<number>()
 
@@ -105,6 +107,7 @@ export class Inbox<Message> {
     broadcasts.splice(index, 0, { number, after, fence, message, bytes })
 
     this.#added.add(number)
+    this.lastAdded = Math.max(this.lastAdded, number)
     this.#heldBytes += bytes
     this.#drain()
 

@@ -26,7 +26,7 @@ export const FORMER_HOLDER_MS = 30_000
 
 /**
  * A shared key is used for the first time, and a key is passed on for the second after its last
- * use. A newcomer that is given a recording can therefore read at most ten minutes of the past.
+ * use. A newcomer that is given a recording can therefore read about ten minutes of the past.
  */
 const SHARED_LIFETIME_MS = 480_000
 const RETENTION_MS = 120_000
@@ -127,6 +127,9 @@ export class RoomKeys<Member extends KeyHolder> {
   /** The recent leaves and bans, each with the time until which an older key may still be used. */
   #leaves: { readonly atMs: number; readonly untilMs: number }[] = []
 
+  /** When we last excluded a member by ourselves, for which there is no time of the edge. */
+  #excludedAtMs = Number.NEGATIVE_INFINITY
+
   readonly #wishes = new Map<string, Wish<Member>>()
   /** What members have asked for that we could not give them yet. */
   readonly #requests = new Map<Member, Set<string>>()
@@ -176,6 +179,10 @@ export class RoomKeys<Member extends KeyHolder> {
     const nowMs = this.#host.nowMs()
     const untilMs = nowMs + (isBanned ? 0 : FORMER_HOLDER_MS)
     this.see(atMs)
+
+    if (isBanned && atMs === 0) {
+      this.#excludedAtMs = nowMs
+    }
 
     // Of the leaves whose time is over, the latest rules out all keys that the others do.
     const lastOver = this.#leaves.findLast((leave) => leave.untilMs <= nowMs)
@@ -300,7 +307,11 @@ export class RoomKeys<Member extends KeyHolder> {
     const derived = await deriveKey(this.#host.suite, grant)
 
     // A key that is ahead of our roster could be dated beyond its giver's own leave.
-    const isForSending = this.#members.has(giver) && grant.madeAtMs <= this.seenAtMs
+    const isCurrent = this.#members.has(giver) && grant.madeAtMs <= this.seenAtMs
+
+    // What is left of a key's lifetime shows how old it is.
+    const ageMs = SHARED_LIFETIME_MS - grant.usableMs
+    const isForSending = isCurrent && this.#host.nowMs() - ageMs > this.#excludedAtMs
     const key = this.#add(derived, isForSending ? grant.usableMs : 0)
 
     if (key.secret !== undefined && key.readers[0] === giver.connectionId) {

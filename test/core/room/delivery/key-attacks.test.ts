@@ -147,3 +147,25 @@ it('ignores a key with more readers than a small room has members', async () => 
 
   expect(grantsTo(ada)).toEqual([])
 })
+
+it('sends with no key from before it has excluded a member by itself', async () => {
+  const { keys, clock, give } = enterLargeRoom()
+  keys.remove(mallory, 0, { isBanned: true })
+  clock.nowMs += 1_000
+
+  // Its date is that of the roster, which a feature's ban does not change.
+  const older = createKey('that Mallory has')
+  await give(ada, [older.grant])
+
+  expect((await keys.forSending('messages')).id).not.toBe(older.id)
+})
+
+it('sends with a key that it had first been given only for reading', async () => {
+  const { keys, give } = enterLargeRoom()
+  const { id, grant } = createKey('given twice')
+
+  await give(mallory, [{ ...grant, usableMs: 0 }])
+  await give(ada, [grant])
+
+  expect((await keys.forSending('messages')).id).toBe(id)
+})
