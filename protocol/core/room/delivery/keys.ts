@@ -26,7 +26,7 @@ export const FORMER_HOLDER_MS = 30_000
 
 /**
  * A shared key is used for the first time, and a key is passed on for the second after its last
- * use. A newcomer that is given a recording can therefore read at most ten minutes of the past.
+ * use. A newcomer that is given a recording can therefore read about ten minutes of the past.
  */
 const SHARED_LIFETIME_MS = 480_000
 const RETENTION_MS = 120_000
@@ -121,13 +121,20 @@ export class RoomKeys<Member extends KeyHolder> {
 
   #own: { readonly key: Promise<RoomKey>; readonly expiresAtMs: number } | undefined
   #shared: RoomKey | undefined
+  /** The keys that have been `#shared`. */
+  readonly #sentWith = new WeakSet<RoomKey>()
+  #enteredAtMs = 0
   /** The recent leaves and bans, each with the time until which an older key may still be used. */
   #leaves: { readonly atMs: number; readonly untilMs: number }[] = []
+
+  /** When we last excluded a member by ourselves, for which there is no time of the edge. */
+  #excludedAtMs = Number.NEGATIVE_INFINITY
 
   readonly #wishes = new Map<string, Wish<Member>>()
   /** What members have asked for that we could not give them yet. */
   readonly #requests = new Map<Member, Set<string>>()
   #isAskingScheduled = false
+  #isClosed = false
 
   constructor(host: KeysHost<Member>) {
     this.#host = host
@@ -147,6 +154,20 @@ export class RoomKeys<Member extends KeyHolder> {
     this.seenAtMs = Math.max(this.seenAtMs, atMs)
   }
 
+  /**
+   * Call this when the edge has welcomed us. If it counts us as new, others may have come and gone
+   * unseen, so we give up our shared key as after a leave.
+   */
+  onEntered(): void {
+    const sinceMs = this.#host.sinceMs()
+    if (sinceMs !== this.#enteredAtMs) {
+      this.#endSharedBy(this.#host.nowMs() + FORMER_HOLDER_MS)
+    }
+
+    this.#enteredAtMs = sinceMs
+    this.see(sinceMs)
+  }
+
   add(member: Member): void {
     this.see(member.sinceMs)
     this.#members.add(member)
@@ -159,21 +180,29 @@ export class RoomKeys<Member extends KeyHolder> {
     const untilMs = nowMs + (isBanned ? 0 : FORMER_HOLDER_MS)
     this.see(atMs)
 
+    if (isBanned && atMs === 0) {
+      this.#excludedAtMs = nowMs
+    }
+
     // Of the leaves whose time is over, the latest rules out all keys that the others do.
     const lastOver = this.#leaves.findLast((leave) => leave.untilMs <= nowMs)
     this.#leaves = this.#leaves.filter((leave) => leave.untilMs > nowMs || leave === lastOver)
     this.#leaves.push({ atMs: this.seenAtMs, untilMs })
-
-    if (this.#shared !== undefined) {
-      this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, untilMs)
-    }
+    this.#endSharedBy(untilMs)
 
     if (member !== undefined) {
+      // Its requests go first, because unpinning serves the open ones, with keys made after its leave.
+      this.#requests.delete(member)
       this.#pin(member, 'messages', undefined)
       this.#members.delete(member)
       this.#inUse.delete(member)
-      this.#requests.delete(member)
       this.#own = undefined
+    }
+  }
+
+  #endSharedBy(atMs: number): void {
+    if (this.#shared !== undefined) {
+      this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, atMs)
     }
   }
 
@@ -209,8 +238,12 @@ export class RoomKeys<Member extends KeyHolder> {
         return undefined
       }
 
+      // If we were waiting for another member that named this key, its failure is not the sender's.
+      const isWishOfOther = (this.#wishes.get(id)?.sender ?? sender) !== sender
       key = await this.#wishFor(id, sender)
-      if (key === undefined) {
+
+      const mayTryAgain = isWishOfOther && this.#members.has(sender) && !this.#isClosed
+      if (key === undefined && !mayTryAgain) {
         return undefined
       }
     }
@@ -274,7 +307,11 @@ export class RoomKeys<Member extends KeyHolder> {
     const derived = await deriveKey(this.#host.suite, grant)
 
     // A key that is ahead of our roster could be dated beyond its giver's own leave.
-    const isForSending = this.#members.has(giver) && grant.madeAtMs <= this.seenAtMs
+    const isCurrent = this.#members.has(giver) && grant.madeAtMs <= this.seenAtMs
+
+    // What is left of a key's lifetime shows how old it is.
+    const ageMs = SHARED_LIFETIME_MS - grant.usableMs
+    const isForSending = isCurrent && this.#host.nowMs() - ageMs > this.#excludedAtMs
     const key = this.#add(derived, isForSending ? grant.usableMs : 0)
 
     if (key.secret !== undefined && key.readers[0] === giver.connectionId) {
@@ -286,8 +323,10 @@ export class RoomKeys<Member extends KeyHolder> {
     const nowMs = this.#host.nowMs()
     this.#forgetOldKeys()
 
+    // We may have had it only for reading. But once we have sent with a key, nobody can extend it.
     const known = this.#known.get(derived.id)
-    if (known !== undefined && (known.secret || !derived.secret)) {
+    const isUpgrade = !known?.secret || (usableMs > 0 && !this.#sentWith.has(known))
+    if (known !== undefined && !(derived.secret && isUpgrade)) {
       return known
     }
 
@@ -296,20 +335,21 @@ export class RoomKeys<Member extends KeyHolder> {
     const deadlines = laterLeaves.map(({ untilMs }) => Math.max(untilMs, nowMs))
     key.expiresAtMs = Math.min(nowMs + Math.min(usableMs, SHARED_LIFETIME_MS), ...deadlines)
 
-    if (this.#known.size < KNOWN_KEYS_MAX || this.#wishes.has(key.id) || key.readers.length === 0) {
-      this.#known.set(key.id, key)
+    const isShared = key.readers.length === 0 && key.secret !== undefined
+    const isFresher = isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)
+    const isWanted = this.#wishes.has(key.id) || (isFresher && this.#wishes.has(FRESH))
+    if (!isWanted && this.#known.size >= KNOWN_KEYS_MAX) {
+      return key
     }
 
+    this.#known.set(key.id, key)
     this.#fulfil(key.id, key)
 
-    const isShared = key.readers.length === 0 && key.secret !== undefined
-    if (isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)) {
+    if (isFresher) {
       // The one that it replaces is no longer ours to pass on for sending.
-      if (this.#shared !== undefined) {
-        this.#shared.expiresAtMs = Math.min(this.#shared.expiresAtMs, nowMs)
-      }
-
+      this.#endSharedBy(nowMs)
       this.#shared = key
+      this.#sentWith.add(key)
       this.#fulfil(FRESH, key)
     }
 
@@ -346,8 +386,16 @@ export class RoomKeys<Member extends KeyHolder> {
       return this.#answer(from, message)
     }
 
-    const grants = message.grants.slice(0, REQUEST_IDS_MAX)
+    const grants = message.grants
+      .slice(0, REQUEST_IDS_MAX)
+      .filter(({ readers }) => readers.length <= SMALL_ROOM_PEERS_MAX)
     await Promise.all(grants.map((grant) => this.#accept(from, grant)))
+
+    // Its best key is one that we may not use, and nobody else will have a better one.
+    const hasAnswered = grants.some(({ usableMs }) => usableMs > LEAD_MS)
+    if (hasAnswered && this.#wishes.get(FRESH)?.asked.has(from)) {
+      await this.#makeKey([])
+    }
 
     for (const id of message.refused) {
       if (this.#wishes.get(id)?.sender === from) {
@@ -456,6 +504,8 @@ export class RoomKeys<Member extends KeyHolder> {
 
   /** Ends all waits, because the room has closed. */
   close(): void {
+    this.#isClosed = true
+
     for (const id of this.#wishes.keys()) {
       if (id !== FRESH) {
         this.#fulfil(id, undefined)
