@@ -40,7 +40,7 @@ export type HopEffect =
   | { readonly kind: 'store'; readonly mailbox: PeerId; readonly putBody: Uint8Array }
   | { readonly kind: 'drop'; readonly reason: HopDropReason }
 
-type HopDropReason = DropReason | 'too-few-peers'
+type HopDropReason = DropReason | 'replayed' | 'too-few-peers'
 
 export function drop(reason: HopDropReason): HopEffect {
   return { kind: 'drop', reason }
