@@ -177,7 +177,7 @@ export class PeerLink implements Endpoint {
         const relay =
           carrier === this.#relay ? undefined : this.#upRelays.find((r) => r === carrier)
         if (relay !== undefined) {
-          this.#useRelay(relay, { mayHaveLost: false })
+          this.#switchRelay(relay, { mayHaveLost: false })
         }
       },
       onKeys: (wasLacking) => this.reportKeys(wasLacking),
@@ -292,7 +292,7 @@ export class PeerLink implements Endpoint {
     }
 
     if (relay === this.#relay) {
-      this.#useRelay(this.#upRelays.at(-1), { mayHaveLost: true })
+      this.#switchRelay(this.#upRelays.at(-1), { mayHaveLost: true })
     }
 
     // A direct connection would outlive the member's access, so we close it.
@@ -308,14 +308,14 @@ export class PeerLink implements Endpoint {
 
     // A circuit is opened only because the rooms have failed, so it takes over.
     if (relay?.isUp() && (relay === current || !current?.isUp() || relay.room === undefined)) {
-      this.#useRelay(relay, { mayHaveLost: true })
+      this.#switchRelay(relay, { mayHaveLost: true })
       this.negotiation?.dispatch({ kind: 'signalingRestored' })
     } else if (current !== undefined && !current.isUp()) {
-      this.#useRelay(this.#upRelays.at(-1), { mayHaveLost: true })
+      this.#switchRelay(this.#upRelays.at(-1), { mayHaveLost: true })
     }
   }
 
-  #useRelay(relay: Relay | undefined, { mayHaveLost }: { mayHaveLost: boolean }): void {
+  #switchRelay(relay: Relay | undefined, { mayHaveLost }: { mayHaveLost: boolean }): void {
     this.#relay = relay
     this.#dispatch({ kind: 'relay', windowBytes: relay?.windowBytes, mayHaveLost })
   }

@@ -164,13 +164,12 @@ export class RoomTransport {
           ? this.#sealWithKey('messages', { kind, ...place }, body as Uint8Array)
           : sealFrame(identity.connectionKey, this.#origin, { kind, ...place }),
       findOwnWay: (member) => this.#findOwnWay(member),
-      sendFrame: (member, frame, priority) => {
+      sendFrame: (member, frame, how) => {
         const body = { kind: 'frame', frame } as const
-        const timeoutMs = client.links.settings.messageTtlMs
 
-        return priority === 'asked'
+        return how === 'asked'
           ? this.#sendByLink(member, 'service', this.#encodeService(body), { share: 'live' })
-          : this.#sendByLink(member, 'broadcasts', this.#encode(body), { priority, timeoutMs })
+          : this.#sendByLink(member, 'broadcasts', this.#encode(body), how)
       },
       append: (mark, payload) => void this.#append(mark, payload),
       onProgress: () => this.#finishFlushIfDone(),
@@ -333,7 +332,11 @@ export class RoomTransport {
 
   /** Resolves when the edge or a member has the message, or at once if nobody else is here. */
   broadcast(message: Uint8Array, options: TimedOptions): Promise<Via> {
-    const { sending, cancel } = this.#outbox.broadcast(message, options.priority ?? 'normal', this.#keys)
+    // The call ends with the first confirmation, but we keep trying for the other members.
+    const { priority = 'normal' } = options
+    const timeoutMs = Math.max(this.#client.links.settings.messageTtlMs, options.timeoutMs)
+
+    const { sending, cancel } = this.#outbox.broadcast(message, { priority, timeoutMs }, this.#keys)
     const deadline = Promise.withResolvers<never>()
 
     const cancelDeadline = setSendDeadline(this.#room.connection, options, (error) => {

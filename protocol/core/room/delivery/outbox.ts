@@ -19,7 +19,7 @@ import type { Priority } from '../../base/priority-queue.ts'
 import { Queue } from '../../base/queue.ts'
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, MIB } from '../../base/units.ts'
-import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../link/limits.ts'
+import { LINK_QUEUE_MESSAGES_MAX } from '../../link/limits.ts'
 import type { Mark } from '../../wire/client-frames.ts'
 import { APPEND_BYTES_MAX } from '../server/limits.ts'
 import {
@@ -34,7 +34,6 @@ import { TICK_MS } from './limits.ts'
 
 /** After this many ticks without a member's acknowledgement, a broadcast goes to the log too. */
 const LATE_TICKS = 3
-const TTL_TICKS = LINK_TTL_MS / TICK_MS
 
 /**
  * So much may await the log's confirmation. The rest waits here rather than in the socket's queue,
@@ -50,13 +49,19 @@ const KEPT_OVERHEAD_BYTES = 512
 /** After these errors, a member certainly does not have the message. */
 const REFUSALS = ['declined', 'not-allowed', 'queue-full']
 
+export interface SendOptions {
+  readonly priority: Priority
+  /** How long we keep trying. */
+  readonly timeoutMs: number
+}
+
 export interface OutboxHost<Member> {
   /** A `broadcast` has a plaintext, and is sealed with the key for those who are members now. */
   seal(kind: 'broadcast' | 'cancelled' | 'notice', place: Place, body?: Uint8Array): Promise<Uint8Array>
   /** Returns the way of the member's link, if that does not lead through the edge of this room. */
   findOwnWay(member: Member): PathName | undefined
   /** Sends the frame over the member's link. One that it has asked for must overtake the others. */
-  sendFrame(member: Member, frame: Uint8Array, priority: Priority | 'asked'): Promise<PathName>
+  sendFrame(member: Member, frame: Uint8Array, how: SendOptions | 'asked'): Promise<PathName>
   append(mark: Mark, frame: Uint8Array): void
   /** Called when `isIdle` may have changed. */
   onProgress(): void
@@ -76,6 +81,7 @@ interface Recipient<Member> {
 
 interface Broadcast<Member> {
   readonly place: Place
+  readonly options: SendOptions
   readonly isPrivate: boolean
   readonly call: PromiseWithResolvers<PathName>
   /** Those who must acknowledge it, unless the log takes it. */
@@ -181,7 +187,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
   tick(): boolean {
     for (const broadcast of this.#pending.values()) {
-      if (++broadcast.ticks > TTL_TICKS) {
+      if (++broadcast.ticks > broadcast.options.timeoutMs / TICK_MS) {
         this.#drop(broadcast, new WaypostError('timeout', 'nobody confirmed the message'))
       }
     }
@@ -244,7 +250,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
    */
   broadcast(
     message: Uint8Array,
-    priority: Priority,
+    options: SendOptions,
     { seenAtMs, isSmall }: { readonly seenAtMs: number; readonly isSmall: boolean },
   ): { readonly sending: Promise<PathName>; cancel?(): void } {
     const audience = [...this.#recipients.values()].filter(({ isBlocked }) => !isBlocked)
@@ -258,6 +264,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       throw new WaypostError('queue-full', problem)
     }
 
+    const { priority } = options
     const mark = { number: this.#mark.number + 1, seenAtMs }
     const after = this.#lastOfPriority.get(priority) ?? 0
     const place = { mark, previousSeenAtMs: this.#mark.seenAtMs, priority, after }
@@ -277,6 +284,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     const waitsFor = new Set(isSmall || isPrivate ? audience : [])
     const broadcast: Broadcast<Member> = {
       place,
+      options,
       isPrivate,
       call: Promise.withResolvers(),
       waitsFor,
@@ -362,7 +370,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       needsLog ||= way !== 'direct' || this.#isClosing || broadcast.ticks >= LATE_TICKS
 
       if (isPrivate || way !== undefined) {
-        this.#sendTo(broadcast, recipient, place.priority)
+        this.#sendTo(broadcast, recipient, broadcast.options)
       }
     }
 
@@ -372,7 +380,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     }
   }
 
-  #sendTo(broadcast: Broadcast<Member>, recipient: Recipient<Member>, priority: Priority | 'asked') {
+  #sendTo(broadcast: Broadcast<Member>, recipient: Recipient<Member>, how: SendOptions | 'asked') {
     const { frame, sendingTo, waitsFor, call } = broadcast
     if (frame === undefined || sendingTo.has(recipient)) {
       return
@@ -381,7 +389,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     broadcast.hasLeft = true
     sendingTo.add(recipient)
 
-    this.#host.sendFrame(recipient.member, frame, priority).then(
+    this.#host.sendFrame(recipient.member, frame, how).then(
       (via) => {
         sendingTo.delete(recipient)
         waitsFor.delete(recipient)

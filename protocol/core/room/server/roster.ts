@@ -337,7 +337,10 @@ export class Roster {
     }
 
     const hasLeftBefore = [...this.#absent].some(
-      (other) => isSameEndpoint(other, member) && equalBytes(other.credentials, credentials),
+      (other) =>
+        other.changedAtMs > positionMs &&
+        isSameEndpoint(other, member) &&
+        equalBytes(other.credentials, credentials),
     )
 
     // After a restart, everybody begins a new membership, and is awaited for a grace period.
