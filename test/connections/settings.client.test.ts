@@ -66,7 +66,8 @@ it('drops a large room-wide message after messageTtlMs, and reports it as missed
   await configure(waypost, { messageTtlMs: 1_000 })
 
   // Neither the edge's log nor the sender keeps a message of this size.
-  expect(await codeOf(numbers.send(new Uint8Array(1_400_000)))).toBe('timeout')
+  const large = numbers.send(new Uint8Array(1_400_000), { timeoutMs: 1_000 })
+  expect(await codeOf(large)).toBe('timeout')
 
   resume()
   await numbers.send('later')
