@@ -44,6 +44,7 @@ import type { Fields, Via } from '../api.ts'
 import { leaseClockMs, nowMs } from '../base/clock.ts'
 import { type Endpoint, endpointKey } from '../base/endpoint.ts'
 import { oncePerMicrotask } from '../base/machine-runner.ts'
+import { oncePer } from '../base/once-per.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
 import { type ReceivedMessage, readMessage, rejectAndCount } from '../channels/messages.ts'
 import { type Handling, UNACKNOWLEDGED } from '../link/handling.ts'
@@ -55,6 +56,16 @@ import { setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** We remember what this many former members have sent, so that the edge cannot repeat it. */
 const FORMER_SENDERS_MAX = 1_000
+
+/**
+ * The same for the members of rooms that a client has left, in case it joins them again. This has
+ * the number of each one's last broadcast, by `toStayKey`.
+ */
+const getLastBroadcasts = oncePer(
+  (_client: ClientServices) => new BoundedMap<string, number>(4 * FORMER_SENDERS_MAX),
+)
+
+const toStayKey = ({ member, origin }: Sender) => `${endpointKey(member)} ${origin.stay}`
 
 /** If this many of a member's unreliable frames are being opened, further ones are dropped. */
 const UNRELIABLE_OPENING_MAX = 32
@@ -153,13 +164,12 @@ export class RoomTransport {
           ? this.#sealWithKey('messages', { kind, ...place }, body as Uint8Array)
           : sealFrame(identity.connectionKey, this.#origin, { kind, ...place }),
       findOwnWay: (member) => this.#findOwnWay(member),
-      sendFrame: (member, frame, priority) => {
+      sendFrame: (member, frame, how) => {
         const body = { kind: 'frame', frame } as const
-        const timeoutMs = client.links.settings.messageTtlMs
 
-        return priority === 'asked'
+        return how === 'asked'
           ? this.#sendByLink(member, 'service', this.#encodeService(body), { share: 'live' })
-          : this.#sendByLink(member, 'broadcasts', this.#encode(body), { priority, timeoutMs })
+          : this.#sendByLink(member, 'broadcasts', this.#encode(body), how)
       },
       append: (mark, payload) => void this.#append(mark, payload),
       onProgress: () => this.#finishFlushIfDone(),
@@ -213,7 +223,7 @@ export class RoomTransport {
     // Even a guest may have a key, from an earlier stay as a member.
     const isBanned = departure === 'revoked'
     const wasHolder = this.#keys.has(member)
-    if (wasHolder || isBanned) {
+    if (wasHolder || (isBanned && atMs > 0)) {
       this.#keys.remove(wasHolder ? member : undefined, atMs, { isBanned })
       this.#renewOwnKeySoon()
     }
@@ -299,6 +309,9 @@ export class RoomTransport {
 
     this.#formerSenders.delete(key)
     this.#senders.set(key, sender)
+
+    const number = getLastBroadcasts(this.#client).get(toStayKey(sender)) ?? 0
+    sender.inbox.learn({ number, seenAtMs: 0 }, false)
   }
 
   /** Also finds a member that has left. */
@@ -319,7 +332,11 @@ export class RoomTransport {
 
   /** Resolves when the edge or a member has the message, or at once if nobody else is here. */
   broadcast(message: Uint8Array, options: TimedOptions): Promise<Via> {
-    const { sending, cancel } = this.#outbox.broadcast(message, options.priority ?? 'normal', this.#keys)
+    // The call ends with the first confirmation, but we keep trying for the other members.
+    const { priority = 'normal' } = options
+    const timeoutMs = Math.max(this.#client.links.settings.messageTtlMs, options.timeoutMs)
+
+    const { sending, cancel } = this.#outbox.broadcast(message, { priority, timeoutMs }, this.#keys)
     const deadline = Promise.withResolvers<never>()
 
     const cancelDeadline = setSendDeadline(this.#room.connection, options, (error) => {
@@ -788,8 +805,13 @@ export class RoomTransport {
     this.#waiting.clear()
     this.#keys.close()
 
-    for (const { inbox } of [...this.#senders.values(), ...this.#formerSenders.values()]) {
+    for (const sender of [...this.#formerSenders.values(), ...this.#senders.values()]) {
+      const { inbox } = sender
       inbox.clear()
+
+      if (inbox.lastAdded > 0) {
+        getLastBroadcasts(this.#client).set(toStayKey(sender), inbox.lastAdded)
+      }
     }
   }
 
