@@ -16,7 +16,7 @@ import {
 } from './benchmark.ts'
 import { BROADBAND, SAME_MACHINE, SLOW_4G } from './internet.ts'
 import type { Conditions } from './network.ts'
-import { entryBytesOf, gzipBytesOf } from './site.ts'
+import { gzipBytesOf } from './site.ts'
 import { slowCpuCaveat } from './slow-cpu.ts'
 import { pageOf } from './stage.ts'
 import { type Guest, type Hosts, openHosts, type Setup } from './visits.ts'
@@ -122,21 +122,21 @@ export const laptop: Benchmark = {
         name: 'laptop/answer',
         title: 'First answer on a laptop',
         samples: samplesOf(ordinary, answerOf),
-        goals: [{ max: 0.7, relativeTo: 'PeerJS' }],
+        goals: [{ max: 0.65, relativeTo: 'PeerJS' }],
         ...shared,
       },
       {
         name: 'laptop/fallback',
         title: 'First answer on a laptop, without native algorithms',
         samples: samplesOf({ ...ordinary, [WAYPOST]: fallback }, answerOf),
-        goals: [{ max: 0.9, relativeTo: 'PeerJS' }],
+        goals: [{ max: 0.8, relativeTo: 'PeerJS' }],
         ...shared,
       },
       {
         name: 'laptop/direct',
         title: 'Direct link on a laptop',
         samples: samplesOf(ordinary, ({ directMs }) => directMs),
-        goals: [{ max: 1.1, relativeTo: 'PeerJS' }],
+        goals: [{ max: 1, relativeTo: 'PeerJS' }],
         ...shared,
       },
       {
@@ -172,7 +172,7 @@ export const slowPhone: Benchmark = {
         unit: 'ms',
         samples,
         goals: [
-          { max: 1, relativeTo: 'PeerJS' },
+          { max: 0.95, relativeTo: 'PeerJS' },
           { max: 0.95, relativeTo: 'Trystero' },
         ],
         caveats: caveatsOf(hosts.internet.caveat, slowCpuCaveat),
@@ -240,7 +240,6 @@ export const script: Benchmark = {
     progress.show('waiting for scripts that load later')
     await sleep(SCRIPT_COUNTED_MS)
 
-    const entry = await byName(LIBRARIES, async (name) => [entryBytesOf(pageOf('chat', name))])
     const all = await byName(LIBRARIES, async (name) => [await loadedBytes(pages[name])])
     const withFallback = { ...all, [WAYPOST]: [await loadedBytes(fallbackPage)] }
 
@@ -251,22 +250,16 @@ export const script: Benchmark = {
 
     return [
       {
-        name: 'script/entry',
-        title: "A chat's first script",
-        ...inKilobytes(entry),
-        goals: [{ max: 12 }],
-      },
-      {
         name: 'script/all',
         title: "All of a chat's scripts",
         ...inKilobytes(all),
-        goals: [{ max: 80 }],
+        goals: [],
       },
       {
         name: 'script/fallback',
         title: "All of a chat's scripts, without native algorithms",
         ...inKilobytes(withFallback),
-        goals: [],
+        goals: [{ max: 65 }],
       },
     ]
   },

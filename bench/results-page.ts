@@ -58,7 +58,7 @@ function competitorsOf({ samples }: Row): string[] {
  */
 function barsOf(rows: readonly Row[]): Bar[] {
   const charted = rows.filter(({ name, goals }) => {
-    return goals.length > 0 && !name.startsWith('startup/') && name !== 'script/entry'
+    return goals.length > 0 && !name.startsWith('startup/')
   })
   return charted.map((row) => {
     const competitor = competitorsOf(row)[0]!

@@ -91,11 +91,6 @@ export function gzipBytesOf(path: string): number {
   return files.get(path)?.gzipBytes ?? 0
 }
 
-/** Returns the gzipped size of a page's entry and of everything that it imports statically. */
-export function entryBytesOf(page: string): number {
-  return entries.get(page)!.reduce((sum, path) => sum + gzipBytesOf(path), 0)
-}
-
 /** What the responses of HTTP/1.1 and HTTP/2 have in common. */
 interface Response {
   writeHead(status: number, headers: OutgoingHttpHeaders): { end(body: Buffer): unknown }

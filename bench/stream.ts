@@ -207,8 +207,8 @@ async function encryptedInPage({ url, sends, bytes }: BareOptions): Promise<void
   const { subtle } = crypto
 
   // Only the time matters here, so the key and the nonce are zeros.
-  const cipher = { name: 'ChaCha20-Poly1305', iv: new Uint8Array(12) }
-  const key = await subtle.importKey('raw-secret' as 'raw', new Uint8Array(32), cipher, false, [
+  const cipher = { name: 'AES-GCM', iv: new Uint8Array(12) }
+  const key = await subtle.importKey('raw', new Uint8Array(32), cipher, false, [
     'encrypt',
     'decrypt',
   ])

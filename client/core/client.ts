@@ -6,9 +6,9 @@
 // peer, such as a browser tab. A room's *view* is the part of it that the application sees.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
-import type { Lane } from '../../protocol/core/link/frames.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
+import type { Lane } from '../../protocol/core/link/frames.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import type {
   ChannelOptions,

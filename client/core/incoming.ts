@@ -5,8 +5,8 @@
 // `finish` it once the sender may send more. `client.dropped` counts a discarded message.
 
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
-import { ROOM_MESSAGE } from '../../protocol/core/room/delivery/frames.ts'
 import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
+import { ROOM_MESSAGE } from '../../protocol/core/room/delivery/frames.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_FEATURE,

@@ -56,8 +56,8 @@ export interface FeatureHost {
 }
 
 /**
- * A client's identity. Its key signs what the feature publishes. It refuses to sign a link's keys or
- * a request for admission to the edge, so that a feature cannot pose as the client's core.
+ * A client's identity. Its key signs what the feature publishes. It refuses to sign a link's keys
+ * or a request for admission to the edge, so that a feature cannot pose as the client's core.
  */
 export interface FeatureIdentity
   extends Omit<Identity, 'sessionSecret' | 'connectionKey' | 'featureKey'> {

@@ -118,7 +118,9 @@ export class PeerLink implements Endpoint {
   readonly connectionId: string
   readonly received: Received
 
-  /** True once the application shares a room with the endpoint. Until then, only features use it. */
+  /**
+   * True once the application shares a room with the endpoint. Until then, only features use it.
+   */
   isVisible = false
   /** False while only circuits have named the endpoint, whose third peer could lie. */
   wasInRoom = false
@@ -436,7 +438,9 @@ export class PeerLink implements Endpoint {
     }
   }
 
-  /** Sends an unreliable message. Before the link has keys, the latest few are held for a moment. */
+  /**
+   * Sends an unreliable message. Before the link has keys, the latest few are held for a moment.
+   */
   sendDatagram(data: Uint8Array): void {
     this.datagramAtMs = nowMs()
     this.#dispatch({ kind: 'datagram', data })

@@ -2,9 +2,9 @@
 
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
+import type { Lane } from '../../../protocol/core/link/frames.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { Gate } from '../../../protocol/core/link/outgoing-lane.ts'
-import type { Lane } from '../../../protocol/core/link/frames.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 
 /** Stands in for the name of a room in the messages of the client's own channels. */

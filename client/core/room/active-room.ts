@@ -17,17 +17,17 @@ import type {
   RoomEventOf,
 } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { HandleState } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
 import { errorForEndReason } from '../edge/socket-error.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import type { ClientServices } from './client-services.ts'
 import type { PasswordFilter } from './password-filter.ts'
 import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts'
-import type { PeerLink } from '../link/peer-link.ts'
 import type { RoomTransport } from './room-transport.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import type { ClientServices } from './client-services.ts'
 
 export interface ActiveRoomOwner extends ClientServices {
   /** The client's list of rooms (room-registry.ts), which we keep informed of our life cycle. */

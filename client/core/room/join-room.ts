@@ -2,10 +2,10 @@
 // connection, and a `RoomView`, which holds what the application sees. Later calls share both. Each
 // call returns a *handle* of its own, the public `Room`, and closing the last one leaves the room.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { encode } from '../../../protocol/core/base/basic-codecs.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
 import { ROOM_CREDENTIALS } from '../../../protocol/core/room/delivery/frames.ts'
 import type { Fields, JoinOptions, Room } from '../api.ts'
 import { checkJoin } from '../base/check-join.ts'

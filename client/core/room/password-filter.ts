@@ -6,7 +6,7 @@
 // password. A hidden member gets neither a link through this room nor a key.
 //
 // The proof covers the member's connection key. Whoever replays it therefore cannot sign a card for
-// that member, even with its stolen identity, and gets no link either.
+// that member, even with its stolen persistent identity, and gets no link either.
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'

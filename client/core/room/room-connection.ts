@@ -10,13 +10,13 @@ import {
   RoomClientMachine,
   type RoomEvent,
 } from '../../../protocol/core/room/client/machine.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type { Relay } from '../link/peer-link.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
+import type { Relay } from '../link/peer-link.ts'
 
 /** Hides some members' events from the listener, such as those of members without the password. */
 export interface EventFilter {

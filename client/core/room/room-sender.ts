@@ -23,9 +23,9 @@ import type { Tracer } from '../tracer.ts'
 import type { ClientServices } from './client-services.ts'
 import { namesTab, requireRecipients } from './find-recipients.ts'
 import type { MemberList } from './member-list.ts'
-import type { RoomTransport } from './room-transport.ts'
 import type { OwnMember } from './own-member.ts'
 import type { RoomConnection } from './room-connection.ts'
+import type { RoomTransport } from './room-transport.ts'
 import { sendDatagram, setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** What sending needs from the client. */

@@ -70,7 +70,9 @@ const toStayKey = ({ member, origin }: Sender) => `${endpointKey(member)} ${orig
 /** If this many of a member's unreliable frames are being opened, further ones are dropped. */
 const UNRELIABLE_OPENING_MAX = 32
 
-/** What each frame counts against its sender's limit while it is being opened, besides its bytes. */
+/**
+ * What each frame counts against its sender's limit while it is being opened, besides its bytes.
+ */
 const OPENING_OVERHEAD_BYTES = 1_024
 
 /** A search for a key that fails sooner than this was refused, and is not worth repeating. */
@@ -200,7 +202,9 @@ export class RoomTransport {
     this.onListed(member)
   }
 
-  /** Call this when the edge has listed a member again, which may tell of broadcasts that we lack. */
+  /**
+   * Call this when the edge has listed a member again, which may tell of broadcasts that we lack.
+   */
   onListed(member: KnownMember): void {
     this.#keys.see(member.sinceMs)
 

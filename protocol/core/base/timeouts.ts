@@ -11,7 +11,7 @@ export const DEFAULT_TIMEOUT_MS = 30_000
 export const RECONNECT_GRACE_MS = 30_000
 
 /**
- * How long `close()` waits for our last messages to be delivered. This allows for an exchange of keys over
- * a slow relay.
+ * How long `close()` waits for our last messages to be delivered. This allows for an exchange of
+ * keys over a slow relay.
  */
 export const CLOSE_TIMEOUT_MS = 1_000

@@ -72,7 +72,9 @@ export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate | Res
 export interface MessageHeader {
   /** The room's name, or '' for the client's own channels. */
   readonly room: string
-  /** The message's position in its sender's order. Only reliable messages to one member have one. */
+  /**
+   * The message's position in its sender's order. Only reliable messages to one member have one.
+   */
   readonly position?: Position | undefined
   /** The sender's presence at the time of sending, unless the receiver is known to have it. */
   readonly senderPresence?: PresenceUpdate | undefined

@@ -2,8 +2,8 @@
 // this key belongs to its peer id and its connection id. Anyone can check them, without the edge.
 //
 // An ephemeral identity has only one endpoint, which uses the identity's own key. A persistent one
-// certifies a new key for each endpoint. A thief of the identity, or a device that has been removed,
-// therefore cannot take the place of an endpoint that others already trust.
+// certifies a new key for each endpoint. A thief of the identity, or a device that has been
+// removed, therefore cannot take the place of an endpoint that others already trust.
 //
 //   ephemeral    preimage 65 ‖ hash of the session secret 16
 //   persistent   the same ‖ connection key 32 ‖ compact signature of that key 64
@@ -84,7 +84,9 @@ async function createConnectionKey(suite: Suite, identityKey: IdentityKey) {
   }
 }
 
-/** Resolves to undefined unless the credentials, as `CREDENTIALS` reads them, are the endpoint's. */
+/**
+ * Resolves to undefined unless the credentials, as `CREDENTIALS` reads them, are the endpoint's.
+ */
 export async function checkCredentials(
   { hash, ed25519 }: Pick<Suite, 'hash' | 'ed25519'>,
   { peer, session }: EndpointIds,

@@ -1,6 +1,6 @@
 // The receiving half of a lane. It puts fragments in order, drops repeats, and joins them into
-// messages. A message is *settled* when its receiver has accepted or rejected it, and only then is it
-// acknowledged. It counts against the sender's window until it has been read.
+// messages. A message is *settled* when its receiver has accepted or rejected it, and only then is
+// it acknowledged. It counts against the sender's window until it has been read.
 
 import { concat } from '../base/bytes.ts'
 import type { PathName } from '../base/traffic.ts'
@@ -117,7 +117,9 @@ export class IncomingLane {
     return { kind: 'ack', lane: this.#lane, missing, unsettled, windowBytes, token, rejected }
   }
 
-  /** Frees the fragments that are not in a whole message. The numbers stay, to recognize repeats. */
+  /**
+   * Frees the fragments that are not in a whole message. The numbers stay, to recognize repeats.
+   */
   dropFragments(): void {
     this.#early.clear()
     this.#earlyBytes = 0

@@ -4,8 +4,8 @@ import { KIB, MIB } from '../base/units.ts'
 import { MESSAGE_BYTES_MAX } from '../wire/batch.ts'
 
 /**
- * Maximum size of a packet. Sealing it adds 27 bytes and relaying it 5, and the result must fit into
- * one WebSocket message.
+ * Maximum size of a packet. Sealing it adds 27 bytes and relaying it 5, and the result must fit
+ * into one WebSocket message.
  */
 export const PACKET_BYTES_MAX = MESSAGE_BYTES_MAX - 32
 
@@ -60,7 +60,9 @@ export const ENDED_LINKS_MAX = 1_000
  */
 export const CARD_LIFETIME_MS = 86_400_000
 
-/** The limits that an application can change with `configure()`, which documents and checks them. */
+/**
+ * The limits that an application can change with `configure()`, which documents and checks them.
+ */
 export interface LinkSettings {
   readonly queueMessagesMax: number
   readonly messageTtlMs: number

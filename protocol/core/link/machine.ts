@@ -601,8 +601,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 export const TICKS_PER_MS = 1_024
 
 /**
- * Fragments and datagrams are numbered from the time in these units. No link sends more than one per
- * tick, so a new link begins above every earlier one, without having to remember them.
+ * Fragments and datagrams are numbered from the time in these units. No link sends more than one
+ * per tick, so a new link begins above every earlier one, without having to remember them.
  */
 export function toTicks(nowMs: number): number {
   return Math.floor(nowMs * TICKS_PER_MS)

@@ -141,7 +141,9 @@ export class OutgoingLane {
     return isWorthIt ? [...this.#unsettled].map((each) => this.#toPart(each, each.via)) : []
   }
 
-  /** Settles the messages that an acknowledgement covers. Returns a round-trip time if it has one. */
+  /**
+   * Settles the messages that an acknowledgement covers. Returns a round-trip time if it has one.
+   */
   acknowledge(ack: PartOf<'ack'>, via: PathName, nowMs: number): number | undefined {
     // It has been overtaken by a later one, or is meant for an earlier link.
     if (ack.unsettled < this.#base || ack.unsettled > this.#nextNumber) {
@@ -222,7 +224,9 @@ export class OutgoingLane {
     return this.#unsettled.length > 0 || (this.queue.length > 0 && this.#windowBytes === 0)
   }
 
-  /** A repeated probe keeps its token, so that several answers cause only one round of resending. */
+  /**
+   * A repeated probe keeps its token, so that several answers cause only one round of resending.
+   */
   #sendProbe(): OutgoingPart {
     this.#probe ??= { token: ++this.#lastToken, until: this.#nextNumber }
 

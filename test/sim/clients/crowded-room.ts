@@ -127,7 +127,9 @@ export class CrowdedRoom {
   /** The member that the next newcomer asks for the room key is frozen. */
   async newcomerWithFrozenMember() {
     // Members that join close together can reach the edge in any order.
-    const byAge = this.#members.toSorted((one, other) => Number(one.sinceMs) - Number(other.sinceMs))
+    const byAge = this.#members.toSorted(
+      (one, other) => Number(one.sinceMs) - Number(other.sinceMs),
+    )
     const parent = byAge[Math.floor((byAge.length - 1) / 8)] as Member
 
     parent.page.sleep(8_000, false)

@@ -80,8 +80,8 @@ it('a client that loses its first welcome is told that it has missed messages', 
   await wait(2_900)
   bob.page.breakConnections(BOTH_SIDES)
 
-  // Bob gets the frame from the log, and gives up on its key after 30 seconds.
-  await wait(35_000)
+  // Bob gets the frame from the log, and has nobody to ask for its key.
+  await wait(10_000)
 
   expect(bob.events).toEqual(['missed'])
 })

@@ -237,7 +237,9 @@ export class PairKeys {
    * Resolves to `no-key` if the endpoint must be asked for its key. A packet `isNews` if it is the
    * latest so far, so that nobody can have recorded it.
    */
-  async open(frame: FrameOf<'sealed'>): Promise<{ packet: Uint8Array; isNews: boolean } | DropReason> {
+  async open(
+    frame: FrameOf<'sealed'>,
+  ): Promise<{ packet: Uint8Array; isNews: boolean } | DropReason> {
     const key = this.#incoming
     if (key?.keyNumber !== frame.keyNumber) {
       return frame.keyNumber > (key?.keyNumber ?? 0) ? 'no-key' : 'stale'

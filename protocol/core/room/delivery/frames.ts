@@ -63,7 +63,9 @@ export const BROADCAST_BODY = t.record({
   message: t.rest,
 })
 
-/** The tag in a fence for a member that cannot know its alias yet. Others can recognize this one. */
+/**
+ * The tag in a fence for a member that cannot know its alias yet. Others can recognize this one.
+ */
 export function publicTag(session: Uint8Array): number {
   return session.subarray(0, 6).reduce((tag, byte) => tag * 256 + byte, 0)
 }

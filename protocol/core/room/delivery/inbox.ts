@@ -1,8 +1,8 @@
 // Puts one sender's reliable messages in order, whichever ways they have come and however often.
 //
-// The sender numbers its broadcasts. Every message names the previous broadcast of its priority, and
-// a broadcast has a fence if an earlier message to us alone may still be on its way. Messages to us
-// alone need no order among themselves, because their link keeps it.
+// The sender numbers its broadcasts. Every message names the previous broadcast of its priority,
+// and a broadcast has a fence if an earlier message to us alone may still be on its way. Messages
+// to us alone need no order among themselves, because their link keeps it.
 //
 // If something stays away, we ask the sender, which repeats it or says that it is gone. Only when
 // the sender has left do we give up by ourselves.
@@ -11,13 +11,11 @@ import type { Priority } from '../../base/priority-queue.ts'
 import { MIB } from '../../base/units.ts'
 import type { Mark } from '../../wire/client-frames.ts'
 import type { BodyOf, Place, Position } from './frames.ts'
+import { DEPARTED_TICKS } from './limits.ts'
 
 /** The wait before we first ask for something, which then doubles up to the maximum. */
 const ASK_TICKS = 4
 const ASK_TICKS_MAX = 64
-
-/** The wait for the last messages of a sender that has left. */
-const DEPARTED_TICKS = 6
 
 /** With more than this waiting, we give up on what it waits for. The largest message fits. */
 export const HELD_BYTES_MAX = 24 * MIB
@@ -183,7 +181,9 @@ export class Inbox<Message> {
     return true
   }
 
-  /** Describes the first gap and the highest fence that holds a broadcast back, if there are any. */
+  /**
+   * Describes the first gap and the highest fence that holds a broadcast back, if there are any.
+   */
   #findMissing(): BodyOf<'resend'> | undefined {
     const from = this.#floor + 1
     let until = this.#latest

@@ -20,6 +20,7 @@ import { type AeadKey, SIZES, type Suite } from '../../crypto/suite.ts'
 import { CARD_LIFETIME_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { type BodyOf, type Grant, KEY_ID_BYTES } from './frames.ts'
+import { DEPARTED_TICKS } from './limits.ts'
 
 /** How long a shared key may be used after a leave. All leaves of that time share one new key. */
 export const FORMER_HOLDER_MS = 30_000
@@ -191,7 +192,8 @@ export class RoomKeys<Member extends KeyHolder> {
     this.#endSharedBy(untilMs)
 
     if (member !== undefined) {
-      // Its requests go first, because unpinning serves the open ones, with keys made after its leave.
+      // Its requests go first, because unpinning serves the open ones, with keys made after its
+      // leave.
       this.#requests.delete(member)
       this.#pin(member, 'messages', undefined)
       this.#members.delete(member)
@@ -520,7 +522,14 @@ export class RoomKeys<Member extends KeyHolder> {
       const isOnItsWay = this.isSmall && sender !== undefined && this.#canAsk(sender)
       const askAtTicks = isOnItsWay ? FIRST_ASK_TICKS : 0
 
-      wish = { ...Promise.withResolvers(), sender, asked: new Set(), attempts: 0, ticks: 0, askAtTicks }
+      wish = {
+        ...Promise.withResolvers(),
+        sender,
+        asked: new Set(),
+        attempts: 0,
+        ticks: 0,
+        askAtTicks,
+      }
       this.#wishes.set(id, wish)
       this.#host.onWaiting()
       this.#askSoon()
@@ -575,6 +584,8 @@ export class RoomKeys<Member extends KeyHolder> {
         requests.set(helper, [...(requests.get(helper) ?? []), [id, wish]])
       } else if (id === FRESH) {
         void this.#makeKey([])
+      } else if (wish.ticks >= DEPARTED_TICKS && !this.#members.has(wish.sender as Member)) {
+        this.#fulfil(id, undefined)
       } else {
         wish.asked.clear() // They may have come to know it, or others may have returned.
       }
@@ -626,7 +637,10 @@ export class RoomKeys<Member extends KeyHolder> {
 }
 
 /** Derives a key's ciphers and its id. Its `expiresAtMs` is left to the caller. */
-async function deriveKey({ hash, gcm }: Pick<Suite, 'hash' | 'gcm'>, grant: Grant): Promise<RoomKey> {
+async function deriveKey(
+  { hash, gcm }: Pick<Suite, 'hash' | 'gcm'>,
+  grant: Grant,
+): Promise<RoomKey> {
   const { madeAtMs, readers } = grant
   const secret = grant.isWhole ? grant.secret.slice() : undefined
   const presencePart = secret ? await hash.hmac(secret, PRESENCE_PART_LABEL) : grant.secret.slice()
@@ -641,5 +655,15 @@ async function deriveKey({ hash, gcm }: Pick<Suite, 'hash' | 'gcm'>, grant: Gran
 
   const idBytes = digest.slice(0, KEY_ID_BYTES)
   const id = toBase64url(idBytes)
-  return { id, idBytes, madeAtMs, readers, presencePart, presence, secret, messages, expiresAtMs: 0 }
+  return {
+    id,
+    idBytes,
+    madeAtMs,
+    readers,
+    presencePart,
+    presence,
+    secret,
+    messages,
+    expiresAtMs: 0,
+  }
 }

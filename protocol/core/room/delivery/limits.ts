@@ -4,6 +4,9 @@
 export const TICK_MS = 500
 const TICK_MAX_MS = 5_000
 
+/** The wait for the last messages and keys of a sender that has left. */
+export const DEPARTED_TICKS = 6
+
 /** An exchange with another member takes about this many cryptographic operations in a row. */
 const OPERATIONS_PER_TICK = 10
 

@@ -57,7 +57,11 @@ export interface SendOptions {
 
 export interface OutboxHost<Member> {
   /** A `broadcast` has a plaintext, and is sealed with the key for those who are members now. */
-  seal(kind: 'broadcast' | 'cancelled' | 'notice', place: Place, body?: Uint8Array): Promise<Uint8Array>
+  seal(
+    kind: 'broadcast' | 'cancelled' | 'notice',
+    place: Place,
+    body?: Uint8Array,
+  ): Promise<Uint8Array>
   /** Returns the way of the member's link, if that does not lead through the edge of this room. */
   findOwnWay(member: Member): PathName | undefined
   /** Sends the frame over the member's link. One that it has asked for must overtake the others. */
@@ -109,7 +113,9 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   readonly #lastOfPriority = new Map<Priority, number>()
   #lastDirected = 0
 
-  /** By number: those that are under way, those that we keep afterwards, and those in the socket. */
+  /**
+   * By number: those that are under way, those that we keep afterwards, and those in the socket.
+   */
   readonly #pending = new Map<number, Broadcast<Member>>()
   readonly #kept = new Map<number, Broadcast<Member>>()
   readonly #submitted = new Map<number, Broadcast<Member>>()
@@ -223,7 +229,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     const recipient = this.#recipients.get(member)
     const after = this.#lastOfPriority.get(priority) ?? 0
-    const sending = send({ priority, number, alias: recipient?.alias ?? 0, after, mark: this.#mark })
+    const sending = send({
+      priority,
+      number,
+      alias: recipient?.alias ?? 0,
+      after,
+      mark: this.#mark,
+    })
 
     if (recipient !== undefined) {
       const unsettled = recipient.unsettled.get(priority) ?? []
@@ -245,8 +257,8 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   /**
-   * `seenAtMs` is the latest change of the roster that we know. `cancel` takes the message back if it
-   * has not left yet, and does not settle `sending`.
+   * `seenAtMs` is the latest change of the roster that we know. `cancel` takes the message back if
+   * it has not left yet, and does not settle `sending`.
    */
   broadcast(
     message: Uint8Array,
