@@ -18,7 +18,6 @@ import { BROADBAND, SAME_MACHINE, SLOW_4G } from './internet.ts'
 import type { Conditions } from './network.ts'
 import { gzipBytesOf } from './site.ts'
 import { slowCpuCaveat } from './slow-cpu.ts'
-import { pageOf } from './stage.ts'
 import { type Guest, type Hosts, openHosts, type Setup } from './visits.ts'
 
 const LIBRARIES = [WAYPOST, 'PeerJS', 'Trystero', 'PartyKit'] as const

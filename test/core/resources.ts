@@ -6,7 +6,7 @@ import type { Resources } from '../support/released.ts'
 export const LINK: Resources = [
   'waitingMessages',
   'unsettledBytes',
-  { '#options.received.lanes.*': ['#early', '#earlyBytes', '#awaitingVerdict', '#unreadBytes'] },
+  { '#options.received.lanes.*': ['#early', '#earlyBytes', '#unreadBytes'] },
 ]
 
 export const STREAMS: Resources = [

@@ -25,7 +25,7 @@ export class RosterView {
         this.address = frame.address
         this.complete = false
         this.resumed = frame.resumed
-        this.positionMs = frame.nowMs
+        this.positionMs = frame.joinedAtMs
         return
 
       case 'roster':

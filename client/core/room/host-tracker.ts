@@ -66,7 +66,7 @@ export class HostTracker {
 
   /** Called when we have entered the room, also after a reconnect. We are a candidate too. */
   onSelfEntered(): void {
-    this.connectedAtMs = this.#connection.machine.welcome?.nowMs ?? NOT_CONNECTED
+    this.connectedAtMs = this.#connection.machine.welcome?.joinedAtMs ?? NOT_CONNECTED
     this.#reportConnection(this.#ownConnectionId, this.connectedAtMs)
     this.#dispatch({ kind: 'entered' })
   }

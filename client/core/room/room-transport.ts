@@ -334,9 +334,9 @@ export class RoomTransport {
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  /** Resolves when the edge or a member has the message, or at once if nobody else is here. */
+  /** Resolves when the edge or the members have the message, or at once if nobody else is here. */
   broadcast(message: Uint8Array, options: TimedOptions): Promise<Via> {
-    // The call ends with the first confirmation, but we keep trying for the other members.
+    // The call can end before every member has the message, and we then keep trying for the others.
     const { priority = 'normal' } = options
     const timeoutMs = Math.max(this.#client.links.settings.messageTtlMs, options.timeoutMs)
 

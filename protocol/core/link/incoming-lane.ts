@@ -37,9 +37,8 @@ export class IncomingLane {
   #pieces: Uint8Array[] | undefined
   #pieceBytes = 0
 
-  /** Both are ordered by number. */
-  readonly #awaitingVerdict = new Set<number>()
-  readonly #rejected = new Map<number, Rejection>()
+  /** The messages that have not been accepted, ordered by number. */
+  readonly #unaccepted = new Map<number, Rejection | 'undecided'>()
   #unreadBytes = 0
 
   /** Acknowledgements go back the way that the sender has last used. */
@@ -80,8 +79,14 @@ export class IncomingLane {
 
   /** Records the verdict on a message. */
   settle(number: number, rejection: Rejection | undefined): void {
-    if (this.#awaitingVerdict.delete(number) && rejection !== undefined) {
-      this.#rejected.set(number, rejection)
+    if (this.#unaccepted.get(number) !== 'undecided') {
+      return
+    }
+
+    if (rejection === undefined) {
+      this.#unaccepted.delete(number)
+    } else {
+      this.#unaccepted.set(number, rejection)
     }
   }
 
@@ -92,26 +97,29 @@ export class IncomingLane {
 
   /** Returns an acknowledgement if the sender has asked for one, or if it lets the sender go on. */
   takeAck(): PartOf<'ack'> | undefined {
-    const [firstUndecided = this.#missing] = this.#awaitingVerdict
-    const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.#unreadBytes)
+    const rejected: { number: number; reason: Rejection }[] = []
+    let unsettled = this.#missing
 
+    for (const [number, reason] of this.#unaccepted) {
+      if (reason === 'undecided' || rejected.length === REJECTIONS_MAX) {
+        unsettled = number
+        break
+      }
+
+      rejected.push({ number, reason })
+    }
+
+    const windowBytes = Math.max(0, LINK_WINDOW_BYTES - this.#unreadBytes)
     const last = this.#lastAck
     const hasReopened = windowBytes > last.windowBytes + LINK_WINDOW_BYTES / 4
-    const hasSettledMore = firstUndecided > Math.max(last.unsettled, this.#base)
+    const hasSettledMore = unsettled > Math.max(last.unsettled, this.#base)
     if (this.#token === undefined && !hasSettledMore && !hasReopened) {
       return undefined
     }
 
-    const rejected = [...this.#rejected]
-      .filter(([number]) => number < firstUndecided)
-      .map(([number, reason]) => ({ number, reason }))
-      .sort((one, other) => one.number - other.number)
-    const [firstOmitted] = rejected.splice(REJECTIONS_MAX)
-
     const token = this.#token ?? 0
-    const unsettled = firstOmitted?.number ?? firstUndecided
     this.#token = undefined
-    this.#lastAck = { unsettled: firstUndecided, windowBytes }
+    this.#lastAck = { unsettled, windowBytes }
 
     const missing = this.#missing
     return { kind: 'ack', lane: this.#lane, missing, unsettled, windowBytes, token, rejected }
@@ -135,14 +143,15 @@ export class IncomingLane {
     this.#base = base
     if (base > this.#missing) {
       this.#missing = base
-      this.#awaitingVerdict.clear()
       this.dropFragments()
     }
 
-    for (const number of this.#rejected.keys()) {
-      if (number < base) {
-        this.#rejected.delete(number)
+    for (const number of this.#unaccepted.keys()) {
+      if (number >= base) {
+        break
       }
+
+      this.#unaccepted.delete(number)
     }
   }
 
@@ -188,14 +197,14 @@ export class IncomingLane {
     }
 
     if (this.#pieces === undefined) {
-      this.#rejected.set(number, 'unwanted')
+      this.#unaccepted.set(number, 'unwanted')
       return
     }
 
     const whole = concat(this.#pieces)
     this.#pieces = undefined
     this.#unreadBytes += whole.length + LINK_OVERHEAD_BYTES
-    this.#awaitingVerdict.add(number)
+    this.#unaccepted.set(number, 'undecided')
     messages.push({ number, data: whole })
   }
 }

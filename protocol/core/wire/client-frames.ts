@@ -64,6 +64,8 @@ const welcome = t.record({
   /** When this membership began. */
   sinceMs: t.u48,
   /** When this socket joined, which the others see as its `changedAtMs`. */
+  joinedAtMs: t.u48,
+  /** The real time. The two above are in the room's time, which a member can drive ahead. */
   nowMs: t.u48,
 })
 

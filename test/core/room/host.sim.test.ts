@@ -278,6 +278,7 @@ it('shows the current presence of the host, and lists everyone', async () => {
 
 it('gives our own entry the state of the room', async () => {
   const { team, ada, adas } = await startGame()
+  await team.until(() => adas.peers.length > 0)
   expect(adas.everyone.map(({ state }) => state)).toEqual(['connected', 'connected'])
 
   ada.device.goOffline()

@@ -86,6 +86,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     bytesBurst: u32,
     openedAtMs: u48,
     sinceMs: u48,
+    joinedAtMs: u48,
     nowMs: u48,
   }),
   roster: frame<'roster'>({

@@ -162,10 +162,19 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     let next = this.#socket.wakeAtMs
     if (this.state === 'joined') {
-      next = Math.min(next, this.#sendAtMs, this.roster.missingUntilMs)
+      next = Math.min(next, this.#sendAtMs, this.#departMissingAtMs)
     }
 
     return next === NEVER ? undefined : next
+  }
+
+  /**
+   * After a restart of the room, we wait only so long for the other members to return. The socket
+   * must have answered after that time, or it may be we who are away.
+   */
+  get #departMissingAtMs(): number {
+    const { missingUntilMs } = this.roster
+    return this.#answeredAtMs >= missingUntilMs ? missingUntilMs : NEVER
   }
 
   /**
@@ -312,9 +321,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #wake(nowMs: number): void {
     this.#socket.wake(nowMs)
 
-    // After a restart of the room, we wait only so long for the other members to return.
-    if (this.state === 'joined' && nowMs >= this.roster.missingUntilMs) {
+    if (this.state === 'joined' && nowMs >= this.#departMissingAtMs) {
       this.#emitEvents(this.roster.departMissing())
+    } else if (nowMs < this.roster.missingUntilMs) {
+      this.#socket.pingBy(this.roster.missingUntilMs)
     }
 
     this.#flush(nowMs)
@@ -507,7 +517,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     this.welcome = welcome
     this.firstSinceMs ||= welcome.sinceMs
-    this.#positionMs = Math.max(positionMs, welcome.nowMs)
+    this.#positionMs = Math.max(positionMs, welcome.joinedAtMs)
     this.#hello = NO_BYTES
     this.#interruptedJoins = 0
     this.#answeredAtMs = nowMs

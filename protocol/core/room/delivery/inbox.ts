@@ -236,8 +236,10 @@ export class Inbox<Message> {
     return sequence
   }
 
-  #isFenced({ fence }: HeldBroadcast<Message>, { lastDirected }: Sequence<Message>): boolean {
-    return fence > Math.max(lastDirected, this.#openFence)
+  /** A link keeps its order, so once a later message is here, the fence's own will not come. */
+  #isFenced({ fence }: HeldBroadcast<Message>, sequence: Sequence<Message>): boolean {
+    const nextDirected = sequence.directed[0]?.position.number ?? 0
+    return fence > Math.max(sequence.lastDirected, nextDirected - 1, this.#openFence)
   }
 
   #drain(): void {

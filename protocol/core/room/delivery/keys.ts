@@ -300,8 +300,10 @@ export class RoomKeys<Member extends KeyHolder> {
     const secret = this.#host.suite.random(SIZES.aeadKey)
     const usableMs = readers.length === 0 ? SHARED_LIFETIME_MS : 0
     const grant = { isWhole: true, secret, madeAtMs: this.seenAtMs, usableMs, readers }
+    const key = await deriveKey(this.#host.suite, grant)
 
-    return this.#add(await deriveKey(this.#host.suite, grant), usableMs)
+    this.#forgetOldKeys()
+    return this.#add(key, usableMs, { isOurs: true })
   }
 
   /** Anyone may give us a key that opens frames. We send only with those of current members. */
@@ -314,16 +316,15 @@ export class RoomKeys<Member extends KeyHolder> {
     // What is left of a key's lifetime shows how old it is.
     const ageMs = SHARED_LIFETIME_MS - grant.usableMs
     const isForSending = isCurrent && this.#host.nowMs() - ageMs > this.#excludedAtMs
-    const key = this.#add(derived, isForSending ? grant.usableMs : 0)
+    const key = this.#add(derived, isForSending ? grant.usableMs : 0, { isOurs: false })
 
     if (key.secret !== undefined && key.readers[0] === giver.connectionId) {
       this.#pin(giver, 'messages', key)
     }
   }
 
-  #add(derived: RoomKey, usableMs: number): RoomKey {
+  #add(derived: RoomKey, usableMs: number, { isOurs }: { isOurs: boolean }): RoomKey {
     const nowMs = this.#host.nowMs()
-    this.#forgetOldKeys()
 
     // We may have had it only for reading. But once we have sent with a key, nobody can extend it.
     const known = this.#known.get(derived.id)
@@ -340,7 +341,7 @@ export class RoomKeys<Member extends KeyHolder> {
     const isShared = key.readers.length === 0 && key.secret !== undefined
     const isFresher = isShared && key.expiresAtMs > Math.max(nowMs, this.#shared?.expiresAtMs ?? 0)
     const isWanted = this.#wishes.has(key.id) || (isFresher && this.#wishes.has(FRESH))
-    if (!isWanted && this.#known.size >= KNOWN_KEYS_MAX) {
+    if (!isOurs && !isWanted && this.#known.size >= KNOWN_KEYS_MAX) {
       return key
     }
 
@@ -384,6 +385,8 @@ export class RoomKeys<Member extends KeyHolder> {
   // ---- giving keys ------------------------------------------------------------------------------
 
   async receive(from: Member, message: KeyMessage): Promise<void> {
+    this.#forgetOldKeys()
+
     if (message.kind === 'keysWanted') {
       return this.#answer(from, message)
     }
@@ -411,7 +414,6 @@ export class RoomKeys<Member extends KeyHolder> {
       return
     }
 
-    this.#forgetOldKeys()
     const ids = new Set(allIds.slice(0, REQUEST_IDS_MAX))
 
     // Of a key that we have used ourselves, we will never have more to give than now.

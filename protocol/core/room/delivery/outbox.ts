@@ -8,15 +8,16 @@
 // It goes over every link, and the log gets only a notice of it.
 //
 // Invariants
-// 1. A broadcast's call resolves when the log or one member has it.
+// 1. A broadcast's call resolves only when invariant 2 no longer depends on us: when the log or all
+//    members have it, or one member has it and the log has its notice. While we have lost the edge,
+//    one member is enough.
 // 2. Every member that we knew when it was sent gets the broadcast, or learns that it exists.
 // 3. A member gets no broadcast from us that was sent before we saw it join.
 
 import * as t from '../../base/basic-codecs.ts'
 import { WaypostError } from '../../base/errors.ts'
 import type { Random } from '../../base/machine-interface.ts'
-import type { Priority } from '../../base/priority-queue.ts'
-import { Queue } from '../../base/queue.ts'
+import { type Priority, PriorityQueue } from '../../base/priority-queue.ts'
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, MIB } from '../../base/units.ts'
 import { LINK_QUEUE_MESSAGES_MAX } from '../../link/limits.ts'
@@ -79,12 +80,17 @@ interface Recipient<Member> {
   isBlocked: boolean
   readonly alias: number
   knowsAlias: boolean
+  /**
+   * The broadcast that it is late with, or 0. Until it has that, later ones go to the log at once.
+   */
+  lateNumber: number
   /** The numbers of our messages to it alone that have no outcome yet. */
   readonly unsettled: Map<Priority, number[]>
 }
 
 interface Broadcast<Member> {
   readonly place: Place
+  readonly priority: Priority
   readonly options: SendOptions
   readonly isPrivate: boolean
   readonly call: PromiseWithResolvers<PathName>
@@ -98,6 +104,8 @@ interface Broadcast<Member> {
   log: 'unneeded' | 'needed' | 'queued' | 'confirmed'
   /** True once a link or the socket has had it. */
   hasLeft?: boolean
+  /** The way by which the first member has got it over its link. */
+  via?: PathName
   /** Why it could not be sent to a member. An error that leaves the outcome open comes first. */
   failure?: WaypostError
   ticks: number
@@ -120,7 +128,9 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   readonly #kept = new Map<number, Broadcast<Member>>()
   readonly #submitted = new Map<number, Broadcast<Member>>()
   #keptBytes = 0
-  readonly #logQueue = new Queue<Broadcast<Member>>()
+  /** The broadcasts whose calls have no result yet. */
+  #openCalls = 0
+  readonly #logQueue = new PriorityQueue<Broadcast<Member>>()
   /** Resolves when all broadcasts so far are sealed. They leave in this order. */
   #sealed: Promise<unknown> = Promise.resolve()
 
@@ -147,6 +157,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       firstNumber: this.#mark.number + 1,
       alias: Math.floor(this.#host.random() * 2 ** 48),
       knowsAlias: false,
+      lateNumber: 0,
       unsettled: new Map(),
     })
   }
@@ -198,6 +209,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       }
     }
 
+    this.#logQueue.retain(({ place }) => this.#pending.has(place.mark.number))
     this.reroute()
     return !this.isIdle
   }
@@ -212,6 +224,8 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     for (const broadcast of this.#pending.values()) {
       this.#drop(broadcast, error)
     }
+
+    this.#logQueue.clear()
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -271,7 +285,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       return { sending: Promise.resolve('relay') }
     }
 
-    if (this.#pending.size >= LINK_QUEUE_MESSAGES_MAX) {
+    if (this.#openCalls >= LINK_QUEUE_MESSAGES_MAX) {
       const problem = `${LINK_QUEUE_MESSAGES_MAX} messages to everyone are waiting`
       throw new WaypostError('queue-full', problem)
     }
@@ -296,6 +310,7 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     const waitsFor = new Set(isSmall || isPrivate ? audience : [])
     const broadcast: Broadcast<Member> = {
       place,
+      priority,
       options,
       isPrivate,
       call: Promise.withResolvers(),
@@ -304,6 +319,10 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       log: isPrivate || waitsFor.size === 0 ? 'needed' : 'unneeded',
       ticks: 0,
     }
+
+    const onSettled = () => this.#openCalls--
+    broadcast.call.promise.then(onSettled, onSettled)
+    this.#openCalls++
 
     this.#pending.set(mark.number, broadcast)
     this.#seal(broadcast, body)
@@ -378,8 +397,12 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     let needsLog = broadcast.log === 'needed'
 
     for (const recipient of waitsFor) {
+      if (broadcast.ticks >= LATE_TICKS) {
+        recipient.lateNumber = Math.max(recipient.lateNumber, place.mark.number)
+      }
+
       const way = this.#host.findOwnWay(recipient.member)
-      needsLog ||= way !== 'direct' || this.#isClosing || broadcast.ticks >= LATE_TICKS
+      needsLog ||= way !== 'direct' || this.#isClosing || recipient.lateNumber > 0
 
       if (isPrivate || way !== undefined) {
         this.#sendTo(broadcast, recipient, broadcast.options)
@@ -390,10 +413,12 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
       broadcast.log = 'queued'
       this.#logQueue.push(broadcast)
     }
+
+    this.#finishIfDone(broadcast)
   }
 
   #sendTo(broadcast: Broadcast<Member>, recipient: Recipient<Member>, how: SendOptions | 'asked') {
-    const { frame, sendingTo, waitsFor, call } = broadcast
+    const { place, frame, sendingTo, waitsFor } = broadcast
     if (frame === undefined || sendingTo.has(recipient)) {
       return
     }
@@ -403,9 +428,13 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     this.#host.sendFrame(recipient.member, frame, how).then(
       (via) => {
+        if (place.mark.number >= recipient.lateNumber) {
+          recipient.lateNumber = 0
+        }
+
         sendingTo.delete(recipient)
         waitsFor.delete(recipient)
-        call.resolve(via)
+        broadcast.via ??= via
         this.#finishIfDone(broadcast)
       },
       (error: WaypostError) => {
@@ -432,7 +461,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
 
     this.#route(broadcast)
     this.#submit()
-    this.#finishIfDone(broadcast)
   }
 
   #submit(): void {
@@ -458,15 +486,19 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
   }
 
   #finishIfDone(broadcast: Broadcast<Member>): void {
-    const { place, log, isPrivate, waitsFor, call, failure, frame } = broadcast
+    const { place, log, isPrivate, waitsFor, call, failure, frame, via } = broadcast
     const isInLog = log === 'confirmed' && !isPrivate
     const isAnswered = waitsFor.size === 0 && (log === 'confirmed' || log === 'unneeded')
+
+    if (via !== undefined && (isAnswered || log === 'confirmed' || !this.#isOnline)) {
+      call.resolve(via)
+    }
 
     if (!(isInLog || isAnswered) || !this.#pending.delete(place.mark.number)) {
       return
     }
 
-    // This changes nothing if a member has acknowledged it before.
+    // This changes nothing if a member has acknowledged it.
     if (isInLog || failure === undefined) {
       call.resolve('relay')
     } else {
@@ -494,12 +526,6 @@ export class Outbox<Member extends { readonly session: Uint8Array }> {
     this.#pending.delete(place.mark.number)
     this.#submitted.delete(place.mark.number)
     call.reject(error)
-
-    // While we are offline, nothing else takes it out of the queue.
-    if (this.#logQueue.at(0)?.place === place) {
-      this.#logQueue.shift()
-    }
-
     this.#host.onProgress()
   }
 }

@@ -167,7 +167,7 @@ export class Roster {
 
     this.advanceTo(membership.positionMs)
     if (this.connected().length === 0) {
-      this.#openedAtMs = this.#issueTime()
+      this.#openedAtMs = Math.floor(nowMs)
     }
 
     // Silent members must not count against the room's size. The one that joins is not silent,
@@ -296,7 +296,8 @@ export class Roster {
       bytesBurst: config.bytes.burst,
       openedAtMs: this.#openedAtMs,
       sinceMs: member.sinceMs,
-      nowMs: member.changedAtMs,
+      joinedAtMs: member.changedAtMs,
+      nowMs: Math.floor(nowMs),
     })
 
     const others = this.#everyone().filter(
@@ -343,8 +344,10 @@ export class Roster {
         equalBytes(other.credentials, credentials),
     )
 
-    // After a restart, everybody begins a new membership, and is awaited for a grace period.
-    return hasLeftBefore || member.sinceMs > this.#openedAtMs + RECONNECT_GRACE_MS
+    // After a restart, everybody begins a new membership, and is awaited for a grace period. The
+    // room's time may be ahead of the clock, which must not shorten that period.
+    const returnedAtMs = Math.min(member.sinceMs, this.#room.nowMs)
+    return hasLeftBefore || returnedAtMs > this.#openedAtMs + RECONNECT_GRACE_MS
   }
 
   /** After a restart, a member that has returned names the others that it expects back. */

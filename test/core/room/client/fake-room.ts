@@ -34,6 +34,7 @@ export const WELCOME: WelcomeFrame = {
   bytesBurst: 8 * 2 ** 20,
   openedAtMs: 1,
   sinceMs: 1_000,
+  joinedAtMs: 1_000,
   nowMs: 1_000,
 }
 

@@ -523,7 +523,7 @@ describe('a client that reconnects', () => {
     scenario.closes().after(2 * RECONNECT_BASE_MS)
 
     expect(scenario.events).not.toContain('heard logged 1')
-    expect(scenario.membership).toMatchObject({ positionMs: WELCOME.nowMs, wantsReplay: true })
+    expect(scenario.membership).toMatchObject({ positionMs: WELCOME.joinedAtMs, wantsReplay: true })
   })
 
   it('gives up on a replay that it has twice failed to download', () => {

@@ -1,4 +1,4 @@
-// Hostile members against the keys of a large room. proofs/room-keys.pv has the rules about who
+// Hostile members against the keys of a room. proofs/room-keys.pv has the rules about who
 // gets a key. These tests cover the order of steps and the limits, which the model leaves out.
 
 import { expect, it } from 'vitest'
@@ -18,8 +18,8 @@ const JOINED_AT_MS = 100
 const createMember = (connectionId: string): KeyHolder => ({ connectionId, sinceMs: JOINED_AT_MS })
 const [ada, mallory] = [createMember('ada'), createMember('mallory')]
 
-/** Our keys, in a room with Ada, Mallory and ten others. We are the oldest member. */
-function enterLargeRoom() {
+/** Our keys, in a room with Ada, Mallory and by default ten others. We are the oldest member. */
+function enterRoom({ others = '0123456789' } = {}) {
   const clock = { nowMs: 0, sinceMs: 1 }
   const sent: { to: KeyHolder; message: KeyMessage }[] = []
 
@@ -34,7 +34,7 @@ function enterLargeRoom() {
     onWaiting() {},
   })
 
-  for (const member of [ada, mallory, ...[...'0123456789'].map(createMember)]) {
+  for (const member of [ada, mallory, ...[...others].map(createMember)]) {
     keys.add(member)
   }
 
@@ -65,7 +65,7 @@ function createKey(name: string, { madeAtMs = JOINED_AT_MS, readers = [] }: Part
 }
 
 it('does not answer the open request of a member whom it is removing', async () => {
-  const { keys, give, ask, grantsTo } = enterLargeRoom()
+  const { keys, give, ask, grantsTo } = enterRoom()
   const before = createKey('before')
   await give(ada, [before.grant])
   await keys.find(before.id, mallory, 'messages')
@@ -81,7 +81,7 @@ it('does not answer the open request of a member whom it is removing', async () 
 })
 
 it("does not let a member suppress another's frame by refusing its key", async () => {
-  const { keys, give, refuse } = enterLargeRoom()
+  const { keys, give, refuse } = enterRoom()
   const { id, grant } = createKey('of Ada')
 
   const forMallory = keys.find(id, mallory, 'messages')
@@ -94,7 +94,7 @@ it("does not let a member suppress another's frame by refusing its key", async (
 })
 
 it('ends the waits of all senders for a key when the room closes', async () => {
-  const { keys } = enterLargeRoom()
+  const { keys } = enterRoom()
   const { id } = createKey('lost')
 
   const waits = [mallory, ada].map((sender) => keys.find(id, sender, 'messages'))
@@ -104,7 +104,7 @@ it('ends the waits of all senders for a key when the room closes', async () => {
 })
 
 it('soon replaces its shared key after an absence in which it may have missed a leave', async () => {
-  const { keys, clock } = enterLargeRoom()
+  const { keys, clock } = enterRoom()
   keys.onEntered()
   const before = await keys.forSending('messages')
 
@@ -120,7 +120,7 @@ it('soon replaces its shared key after an absence in which it may have missed a 
 })
 
 it('keeps only so many keys that it has not asked for, and still gets those that it needs', async () => {
-  const { keys, give, ask, grantsTo } = enterLargeRoom()
+  const { keys, give, ask, grantsTo } = enterRoom()
   const flood = Array.from({ length: 5_000 }, (_, at) => createKey(`flood ${at}`).grant)
   for (let at = 0; at < flood.length; at += 1_000) {
     const grants = flood.slice(at, at + 1_000).map((grant) => ({ ...grant, usableMs: 0 }))
@@ -139,7 +139,7 @@ it('keeps only so many keys that it has not asked for, and still gets those that
 })
 
 it('ignores a key with more readers than a small room has members', async () => {
-  const { give, ask, grantsTo } = enterLargeRoom()
+  const { give, ask, grantsTo } = enterRoom()
   const { id, grant } = createKey('bloated', { readers: ['ada', ...'0123456789'] })
 
   await give(mallory, [grant])
@@ -149,7 +149,7 @@ it('ignores a key with more readers than a small room has members', async () => 
 })
 
 it('sends with no key from before it has excluded a member by itself', async () => {
-  const { keys, clock, give } = enterLargeRoom()
+  const { keys, clock, give } = enterRoom()
   keys.remove(mallory, 0, { isBanned: true })
   clock.nowMs += 1_000
 
@@ -161,11 +161,25 @@ it('sends with no key from before it has excluded a member by itself', async () 
 })
 
 it('sends with a key that it had first been given only for reading', async () => {
-  const { keys, give } = enterLargeRoom()
+  const { keys, give } = enterRoom()
   const { id, grant } = createKey('given twice')
 
   await give(mallory, [{ ...grant, usableMs: 0 }])
   await give(ada, [grant])
 
   expect((await keys.forSending('messages')).id).toBe(id)
+})
+
+it('still gives out its own key after a flood of keys', async () => {
+  const { keys, give, ask, grantsTo } = enterRoom({ others: '' })
+  for (const round of [0, 1, 2, 3, 4]) {
+    const flood = Array.from({ length: 1_000 }, (_, at) => createKey(`flood ${round} ${at}`).grant)
+    await give(mallory, flood)
+  }
+
+  const { id } = await keys.forSending('messages')
+  await ask(ada, [id])
+
+  // It is sent when it is made, and again when Ada asks.
+  expect(grantsTo(ada)).toHaveLength(2)
 })

@@ -254,6 +254,7 @@ describe('a gap', () => {
       alice.appends('x', number)
     }
 
+    room.nowMs++
     room.crashes()
     for (const person of [alice, bob]) {
       expect(welcomeOf(person.resumes(room))).toMatchObject({ resumed: false, hasGap: false })

@@ -297,9 +297,20 @@ describe('a reconnect', () => {
     room.crashes()
 
     alice.resumes(room, { membership: { positionMs } })
-    expect(alice.takeFrames('welcome')[0]?.openedAtMs).toBeGreaterThan(positionMs)
+    expect(alice.takeFrames('welcome')[0]?.joinedAtMs).toBeGreaterThan(positionMs)
     bob.resumes(room, { membership: { positionMs: 2 ** 48 - 1 } })
-    expect(bob.takeFrames('welcome')[0]?.nowMs).toBeLessThan(room.nowMs + 61_000)
+    expect(bob.takeFrames('welcome')[0]?.joinedAtMs).toBeLessThan(room.nowMs + 61_000)
+  })
+
+  it('that claims a late position changes neither the clock nor the grace period of others', () => {
+    const { room, alice, bob, carol } = meeting()
+    room.crashes()
+
+    alice.resumes(room)
+    carol.resumes(room, { membership: { positionMs: 2 ** 48 - 1 } })
+    bob.resumes(room)
+
+    expect(bob.takeFrames('welcome')[0]).toMatchObject({ nowMs: room.nowMs, hasGap: false })
   })
 
   it('restarts the presence timeout', () => {
