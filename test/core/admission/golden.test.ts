@@ -196,8 +196,9 @@ it('every use of a signature has its own context string', () => {
   const texts = Object.values(CONTEXTS).map((context) => Buffer.from(context).toString())
   expect(texts).toEqual([
     'waypost/1 pass',
-    'waypost/1 handshake responder',
-    'waypost/1 handshake initiator',
+    'waypost/1 connection key',
+    'waypost/1 card',
+    'waypost/1 pair key',
     'waypost/1 room frame',
   ])
 })

@@ -117,7 +117,7 @@ describe('the dependencies', () => {
         // The DAG's machine compares hashes before it votes, and a machine is synchronous.
         'protocol/dag/crypto/wire.ts',
         // A join advances the room key before the next entry of the log is handled.
-        'protocol/core/room/key/crypto/schedule.ts',
+        'protocol/core/crypto/password-proofs.ts',
       ]),
     )
   })
