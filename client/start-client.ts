@@ -1,6 +1,7 @@
 // Creates a client from its parts and its features.
 
 import type { ConnectOptions } from './core/api.ts'
+import { setDeadline } from './core/base/deadline.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { missingFeatureError } from './core/base/missing-feature.ts'
 import { WaypostClient } from './core/client.ts'
@@ -9,6 +10,9 @@ import { loadRequestCode as loadHttpRequestCode } from './core/edge/edge-server.
 import { Edges } from './core/edge/edges.ts'
 import { checkedIceServers } from './core/webrtc/ice-servers.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
+
+/** On a slow phone, the code for reports would otherwise compete with the first messages. */
+const REPORTS_DELAY_MS = 1_500
 
 const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))
 const loadReports = (options: LoadOptions) =>
@@ -82,8 +86,12 @@ function startBackgroundWork(client: WaypostClient): void {
     stopWaiting()
 
     loadHttpRequestCode(options).catch(failures.reporter('preparing for outages'))
-    loadReports(options)
-      .then((reports) => (client.isClosed ? undefined : reports.open?.(client.api)))
-      .catch(failures.reporter('starting the reports'))
+    setDeadline({ timeoutMs: REPORTS_DELAY_MS, signal: edges.client.closed }, (reason) => {
+      if (reason === 'timeout') {
+        loadReports(options)
+          .then((reports) => (client.isClosed ? undefined : reports.open?.(client.api)))
+          .catch(failures.reporter('starting the reports'))
+      }
+    })
   })
 }

@@ -21,10 +21,13 @@ export function watchNetwork(onChange: () => void): () => void {
     }
   }
 
+  // This also fires when the page has loaded, which is often just after our first socket.
+  const onPageShow = ({ persisted }: PageTransitionEvent) => persisted && onChange()
+
   const watching = new AbortController()
   const options = { signal: watching.signal }
   globalThis.addEventListener?.('online', onChange, options)
-  globalThis.addEventListener?.('pageshow', onChange, options)
+  globalThis.addEventListener?.('pageshow', onPageShow, options)
   document?.addEventListener('resume', onChange, options)
   document?.addEventListener('visibilitychange', onVisibilityChange, options)
   navigator?.connection?.addEventListener('change', onChange, options)

@@ -33,9 +33,12 @@ export class DirectConnections {
     this.servers = new IceServers(parts)
     this.onFailure = parts.failures.reporter('using WebRTC')
 
-    // A client that never connects directly must not contact a STUN server either.
-    if (parts.directDisabledReason === undefined) {
-      this.connector.prepare?.(this.servers, parts.edges.client.closed).catch(this.onFailure)
+    try {
+      if (parts.directDisabledReason === undefined) {
+        this.connector.prepare?.(parts.edges.client.closed)
+      }
+    } catch (error) {
+      this.onFailure(error) // A browser refuses if the page has too many connections.
     }
   }
 

@@ -59,7 +59,7 @@ export interface Connector {
   /** Only Node peers supply this, since a browser detects its NAT with WebRTC. */
   detectNat?(stunUrls: readonly string[]): Promise<NatType>
   /** Does the work of a first connection ahead of time. */
-  prepare?(servers: IceServers, closed: AbortSignal | undefined): Promise<void>
+  prepare?(closed: AbortSignal | undefined): void
   /** The connection answers the offer if there is one, and otherwise makes its own. */
   create(host: DirectPathHost, offer: string | undefined): DirectPath
 }

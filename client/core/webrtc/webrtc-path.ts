@@ -7,14 +7,13 @@ import {
   SPARE_CONNECTION_MS,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
-import { watchNetwork, watchPageHide } from '../base/page-events.ts'
+import { watchPageHide } from '../base/page-events.ts'
 import {
   type Connector,
   DATA_CHANNELS,
   type DirectPath,
   type DirectPathHost,
 } from './direct-path.ts'
-import type { IceServers } from './ice-servers.ts'
 
 export class BrowserConnector implements Connector {
   readonly connectionsMax = CONNECTIONS_MAX
@@ -28,29 +27,20 @@ export class BrowserConnector implements Connector {
 
   /**
    * Creates a spare connection while the first room is being joined. The first peer then need not
-   * wait for the browser to start its WebRTC stack, make a certificate and ask STUN for our
-   * address.
+   * wait for the browser to start its WebRTC stack and make a certificate.
    */
-  async prepare(servers: IceServers, closed: AbortSignal | undefined): Promise<void> {
+  prepare(closed: AbortSignal | undefined): void {
     if (closed?.aborted) {
       return
     }
 
-    const spare = new RTCPeerConnection()
-    this.#spare = spare
+    this.#spare = new RTCPeerConnection()
 
-    // Its candidates would be outdated in another network, and an open connection can keep a page
-    // out of the back/forward cache.
+    // An open connection can keep a page out of the back/forward cache.
     const discard = () => this.#takeSpare()?.close()
     const expiry = setAlarm(nowMs() + SPARE_CONNECTION_MS, discard)
-    this.#stopWatching = [expiry.cancel, watchNetwork(discard), watchPageHide(discard)]
+    this.#stopWatching = [expiry.cancel, watchPageHide(discard)]
     closed?.addEventListener('abort', discard)
-
-    // With TURN, gathering would allocate ports before there is any peer.
-    await servers.requestEdgeInfo()
-    if (this.#spare === spare && !servers.hasTurnForLinks) {
-      configure(spare, { iceServers: servers.forLinks, iceCandidatePoolSize: 1 })
-    }
   }
 
   create(host: DirectPathHost, offer: string | undefined): DirectPath {
@@ -112,7 +102,7 @@ function openPath(
       offer && connection.setRemoteDescription({ type: 'offer', sdp: offer }),
     ])
 
-    configure(connection, { iceServers })
+    connection.setConfiguration({ ...connection.getConfiguration(), iceServers })
     await connection.setLocalDescription()
     host.sendDescription(connection.localDescription?.sdp as string)
   }
@@ -142,10 +132,6 @@ function openPath(
 
     close: () => connection.close(),
   }
-}
-
-function configure(connection: RTCPeerConnection, changes: RTCConfiguration): void {
-  connection.setConfiguration({ ...connection.getConfiguration(), ...changes })
 }
 
 /** Resolves to true if the candidates in use go through a TURN server at either end. */

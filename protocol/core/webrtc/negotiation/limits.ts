@@ -11,10 +11,7 @@ export const DATAGRAM_BYTES_MAX = 16 * KIB
 /** A datagram is dropped if its channel has this much waiting to be sent. */
 export const DATAGRAM_BACKLOG_BYTES_MAX = 256 * KIB
 
-/**
- * How long a connection that was prepared during the first join waits for a peer. Until then, the
- * browser keeps its candidates alive with STUN requests.
- */
+/** A spare connection that no peer has needed is closed after this time. */
 export const SPARE_CONNECTION_MS = 15_000
 
 /**
