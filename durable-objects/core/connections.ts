@@ -12,7 +12,9 @@
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
@@ -28,6 +30,7 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets } from './leased-sockets.ts'
+import { logFailure } from './log-failure.ts'
 import { MemberRows } from './member-rows.ts'
 import { MemberOutbox } from './outbox.ts'
 import { ipHashOf, type Tags } from './socket-tags.ts'
@@ -63,7 +66,10 @@ export class Connections implements MemberDirectory {
 
   constructor(ctx: DurableObjectState, env: SocketSettings, callbacks: ConnectionCallbacks) {
     this.#ctx = ctx
-    this.rows = new MemberRows(ctx.storage)
+    this.rows = new MemberRows(
+      ctx,
+      new Budget(env, networkOfRoom(ctx.id.name ?? ''), Date.now, logFailure),
+    )
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
       version: RECORD_VERSION,

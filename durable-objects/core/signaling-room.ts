@@ -166,17 +166,9 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   override async alarm(): Promise<void> {
     this.sockets.closeExpired()
+    this.#dispatch({ kind: 'alarm' })
 
-    let cleared: Promise<void> | undefined
-    this.#run({ kind: 'alarm' }, (effect, nowMs) => {
-      if (effect.kind === 'clearStorage') {
-        cleared = this.#connections.rows.clear()
-      } else {
-        this.#perform(effect, nowMs)
-      }
-    })
-
-    await cleared
+    await this.#connections.rows.clearIfEmpty()
   }
 
   // ---- calls from the Worker --------------------------------------------------------------------
@@ -299,8 +291,11 @@ export class SignalingRoom extends SocketObject<Settings> {
         return
       }
 
-      case 'putRow':
-        return this.#connections.rows.put(effect.address, this.sockets.fingerprint, effect.record)
+      case 'putRow': {
+        const { member, record } = effect
+        const payer = this.#connections.payerOf(member)
+        return this.#connections.rows.put(member.address, [this.sockets.fingerprint, record], payer)
+      }
 
       case 'deleteRow':
         return this.#connections.rows.delete(effect.address)

@@ -1,5 +1,5 @@
 // An independent proof verifier, written from the formats in protocol/agreement/README.md. It
-// imports nothing, and uses the platform's ML-DSA implementation.
+// imports nothing, and uses the platform's ML-DSA and Ed25519.
 
 export interface Verified {
   readonly number: number
@@ -16,8 +16,11 @@ const COMMIT = 2
 const sha256 = async (...parts: Uint8Array[]) =>
   Buffer.from(await crypto.subtle.digest('SHA-256', Buffer.concat(parts)))
 
+const isZeros = (bytes: Buffer) => bytes.every((byte) => byte === 0)
+const isEphemeral = (key: Buffer) => key[0] === 0 && isZeros(key.subarray(KEY_HEADER))
+
 async function peerIdOf(key: Buffer): Promise<Buffer> {
-  const mlDsaKeyHash = await sha256(key.subarray(KEY_HEADER))
+  const mlDsaKeyHash = isEphemeral(key) ? Buffer.alloc(32) : await sha256(key.subarray(KEY_HEADER))
   return sha256(Buffer.from('waypost/1 peer id'), key.subarray(0, KEY_HEADER), mlDsaKeyHash)
 }
 
@@ -71,10 +74,21 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
     'importKey' | 'verify',
     (...all: unknown[]) => Promise<unknown>
   >
+  const context = Buffer.from('waypost/1 vote')
+  const signed = Buffer.concat([key.subarray(0, KEY_HEADER), message])
+
+  if (isEphemeral(key)) {
+    const ed25519Key = key.subarray(1, KEY_HEADER)
+    const imported = await subtle.importKey('raw', ed25519Key, 'Ed25519', false, ['verify'])
+    const marked = Buffer.concat([Buffer.of(context.length), context, Buffer.of(0xff), signed])
+    const isValid = await subtle.verify('Ed25519', imported, signature.subarray(0, 64), marked)
+
+    return isValid === true && isZeros(signature.subarray(64))
+  }
+
   const mlDsaKey = key.subarray(KEY_HEADER)
   const imported = await subtle.importKey('raw-public', mlDsaKey, 'ML-DSA-65', false, ['verify'])
-  const algorithm = { name: 'ML-DSA-65', context: Buffer.from('waypost/1 vote') }
-  const signed = Buffer.concat([key.subarray(0, KEY_HEADER), message])
+  const algorithm = { name: 'ML-DSA-65', context }
 
   return (await subtle.verify(algorithm, imported, signature, signed)) === true
 }

@@ -148,7 +148,7 @@ describe('a malicious edge', () => {
     expect(await bob.dht.providers(cid)).toEqual([{ peer: alice.id, region: '', expiresAt }])
     expect(drops(bob)).toEqual({ 'wrong-key': 1 })
     lies((body) => {
-      body.heads = body.heads.map((head) => `${head.slice(0, -8)}AAAAAAAA`)
+      body.heads = body.heads.map((head) => `${head.slice(0, -8)}BBBBBBBA`)
     })
     expect(await codeOf(bob.dht.providers(cid))).toBe('unverified')
     expect(drops(bob)).toEqual({ 'wrong-key': 1, 'wrong-signature': 2 })

@@ -68,7 +68,7 @@ describe('content of a peer that shares no room with the reader', () => {
     const heard: unknown[] = []
     library.channel('chat').on('message', (text) => heard.push(text))
     await ours.channel('chat').send('thank you')
-    expect(heard).toEqual(['thank you'])
+    await expect.poll(() => heard).toEqual(['thank you'])
   })
 
   it(`is looked for in at most ${PROVIDER_ROOMS_MAX} rooms`, async () => {

@@ -115,6 +115,7 @@ export class RoomHost implements MemberDirectory {
     if (this.alarmAtMs !== undefined && this.alarmAtMs <= nowMs) {
       this.alarmAtMs = undefined
       this.#receive({ kind: 'alarm' }, nowMs)
+      this.hasStorage = this.rows.size > 0
     }
   }
 
@@ -265,7 +266,7 @@ export class RoomHost implements MemberDirectory {
       }
 
       case 'putRow':
-        this.rows.set(effect.address, effect.record)
+        this.rows.set(effect.member.address, effect.record)
         this.hasStorage = true
         this.rowsWritten++
         return
@@ -278,10 +279,6 @@ export class RoomHost implements MemberDirectory {
       case 'setAlarm':
         this.alarmAtMs = effect.atMs
         this.rowsWritten++
-        return
-
-      case 'clearStorage':
-        this.hasStorage = this.rows.size > 0
         return
 
       case 'drop':

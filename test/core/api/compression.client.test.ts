@@ -28,7 +28,7 @@ async function pair() {
 }
 
 it('compresses only the channels that ask for it, and the receiver needs no option', async () => {
-  const { waypost, ada, log, received } = await pair()
+  const { waypost, to, ada, log, received } = await pair()
   const bytesOf = async (send: () => Promise<unknown>) => {
     const { counts } = getClient(waypost).links
     const before = counts.sentBytes
@@ -38,8 +38,8 @@ it('compresses only the channels that ask for it, and the receiver needs no opti
   }
 
   const sizes = [
-    await bytesOf(() => log.send(TEXT)),
-    await bytesOf(() => ada.channel('plain').send(TEXT)),
+    await bytesOf(() => log.send(TEXT, { to })),
+    await bytesOf(() => ada.channel('plain').send(TEXT, { to })),
   ]
   expect(sizes[0]).toBeLessThan(TEXT.length / 10)
   expect(sizes[1]).toBeGreaterThan(TEXT.length)
@@ -103,7 +103,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
   }
 
   await log.send(TEXT)
-  expect(received).toEqual([TEXT])
+  await expect.poll(() => received).toEqual([TEXT])
 })
 
 it('counts messages that wait for a listener with their decompressed size', async () => {

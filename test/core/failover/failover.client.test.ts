@@ -104,7 +104,7 @@ describe('two edges', () => {
     await Promise.all([uses(alice, first, 90_000), uses(bob, first, 90_000)])
     await chat.send('after')
     const all = ['before', ...Array.from({ length: 20 }, (_, i) => `under way ${i}`), 'after']
-    expect(received).toEqual(all)
+    await expect.poll(() => received).toEqual(all)
     expect(room.state).toBe('connected')
     expect(states).toEqual(['reconnecting', 'connected', 'reconnecting', 'connected'])
     expect(left).toEqual([])

@@ -199,6 +199,12 @@ export class Contract implements Observer {
     // off and still listed its previous stay.
     const { leftAtMs } = this.#historyOf(from, receiver.client)
     const hasLearnedLater = !from.isOpen || leftAtMs.some((atMs) => atMs >= startedAtMs)
+
+    // The same goes for a sender that has seen only an attempt whose welcome never arrived.
+    const hasJoinedTwice =
+      this.#faults.affected([receiver.client.page], receiver.startedAtMs, receiver.joinedAtMs) &&
+      this.#faults.affected([from.client.page], receiver.joinedAtMs, receiver.joinedAtMs) &&
+      (this.#missedUnknownSenderAtMs.get(from) ?? 0) >= startedAtMs
     const isUnknownStay =
       hasLearnedLater &&
       receiver.client.memberships.some(
@@ -213,7 +219,8 @@ export class Contract implements Observer {
       this.#missedUnknownSenderAtMs.get(receiver) ?? 0,
     )
 
-    return missedAtMs < startedAtMs && !isUnknownStay && !this.#leftUnlogged(from, call)
+    const isNewcomer = isUnknownStay || hasJoinedTwice
+    return missedAtMs < startedAtMs && !isNewcomer && !this.#leftUnlogged(from, call)
   }
 
   /**

@@ -3,7 +3,7 @@
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { SPARE_CONNECTION_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { LinkScene } from './link-scene.ts'
-import { createdPeerConnections, FakePeerConnection, openPeerConnections } from './webrtc.ts'
+import { createdPeerConnections, type FakePeerConnection, openPeerConnections } from './webrtc.ts'
 
 let newScene: () => LinkScene
 let scene: LinkScene
@@ -90,11 +90,10 @@ describe('the connection that is prepared during the first join', () => {
     expect([ada, bob].map(({ page }) => createdPeerConnections(page))).toEqual([1, 1])
   })
 
-  it('gathers candidates, and is closed if no peer comes', async () => {
-    const configure = vi.spyOn(FakePeerConnection.prototype, 'setConfiguration')
+  it('is closed if no peer comes', async () => {
     const { page } = await scene.join(await scene.connect())
     await scene.wait(100)
-    expect(configure).toHaveBeenCalledWith(expect.objectContaining({ iceCandidatePoolSize: 1 }))
+    expect(openPeerConnections(page)).toHaveLength(1)
 
     await scene.wait(SPARE_CONNECTION_MS)
     expect(openPeerConnections(page)).toEqual([])

@@ -257,7 +257,7 @@ export class RoomSocket {
     return this.frames.map((frame) => {
       // Leave out what derives from the clock.
       if (frame.kind === 'welcome') {
-        return `welcome ${toHex(encode({ ...frame, openedAtMs: 0, sinceMs: 0, nowMs: 0 }))}`
+        return `welcome ${toHex(encode({ ...frame, openedAtMs: 0, sinceMs: 0, joinedAtMs: 0, nowMs: 0 }))}`
       }
 
       if (frame.kind === 'member') {

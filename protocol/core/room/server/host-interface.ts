@@ -113,11 +113,9 @@ export type RoomEffect =
   /** Write the member's record to its socket attachment. */
   | { readonly kind: 'save'; readonly member: Member }
   /** Store the record of a member that has no socket, or replace it. */
-  | { readonly kind: 'putRow'; readonly address: number; readonly record: Uint8Array }
+  | { readonly kind: 'putRow'; readonly member: Member; readonly record: Uint8Array }
   | { readonly kind: 'deleteRow'; readonly address: number }
   | { readonly kind: 'setAlarm'; readonly atMs: number }
-  /** No row is left, so free the storage itself. This only follows an `alarm`. */
-  | { readonly kind: 'clearStorage' }
   /** Count dropped input in the metrics. */
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
 

@@ -586,7 +586,7 @@ export class Roster {
 
     const isWhole = this.#absent.size <= WHOLE_TAIL_ROWS_MAX
     const record = packMember(member, isWhole ? TAIL_BYTES_MAX : SAVED_TAIL_BYTES_MAX)
-    this.#room.emit({ kind: 'putRow', address: member.address, record })
+    this.#room.emit({ kind: 'putRow', member, record })
     this.#setAlarm()
   }
 
@@ -609,8 +609,6 @@ export class Roster {
 
     if (this.#absent.size > 0) {
       this.#setAlarm()
-    } else {
-      this.#room.emit({ kind: 'clearStorage' })
     }
   }
 }
