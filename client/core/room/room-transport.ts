@@ -256,6 +256,14 @@ export class RoomTransport {
   setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
     this.#keys.onEntered()
+
+    // The edge makes us reconnect when our right to send changes, and would refuse what is waiting.
+    try {
+      this.#room.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
+    } catch (error) {
+      this.#outbox.close(interruptedError(error as WaypostError))
+    }
+
     this.#outbox.setOnline(isOnline)
     this.#renewOwnKeySoon()
   }
