@@ -73,7 +73,7 @@ const logIn = (userId: string) => openClient(edge.url, deviceOf(userId))
 
 /** Runs the guide's page in the user's browser. */
 async function openPage(userId: string) {
-  const location = { reload: vi.fn(), assign: vi.fn() }
+  const location = { assign: vi.fn() }
   const connect = (_: string, options: ConnectOptions) =>
     openClient(edge.url, { ...options, ...deviceOf(userId) })
 
@@ -184,7 +184,7 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
   // The first attempt has changed the database, and then failed to reach the edge.
   app.customerOf.set('mia', 'globex')
   await app.move('mia', 'acme', 'globex')
-  await expect.poll(() => before.location.reload).toHaveBeenCalled()
+  await expect.poll(() => before.location.assign).toHaveBeenCalledWith('/login')
   plan.doc.getText().insert(0, 'Written after Mia left')
   await plan.sync()
 

@@ -71,9 +71,9 @@ describe('an unmodified partysocket', () => {
       socket.send(KEEP_ALIVE_PING)
       await expect.poll(() => texts).toEqual([KEEP_ALIVE_PONG])
 
-      // This message is not encrypted, so the client drops it.
+      // Without credentials, it takes no part in broadcasts.
       socket.send(encode({ kind: 'broadcast', address: 0, payload: utf8('hello') }))
-      await expect.poll(() => reportOf(waypost).drops.malformed).toBe(1)
+      await expect.poll(() => reportOf(waypost).drops['not-a-member']).toBe(1)
       expect(heard).toEqual([])
 
       // By default, partysocket closes with the code 1000, which would be a leave.
