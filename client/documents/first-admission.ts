@@ -38,10 +38,12 @@ const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
 /** Waits for the edge to admit a client that is new to the document, and rejects if it does not. */
 export async function waitForAdmission(
   document: SyncedDocument,
-  { invitation }: DocumentAccess,
+  { invitation, wantsUndelete }: DocumentAccess,
   options?: CallOptions,
 ): Promise<void> {
-  const hasAnswer = () => document.synced || FINAL_PROBLEMS.includes(document.problem)
+  // Undeleting is a write, which cannot succeed without a budget.
+  const problems = wantsUndelete ? [...FINAL_PROBLEMS, 'quota'] : FINAL_PROBLEMS
+  const hasAnswer = () => document.synced || problems.includes(document.problem)
   await document.until('openDocument', hasAnswer, options)
 
   if (SPECIFIC_PROBLEMS.includes(document.problem) && document.error) {
