@@ -41,12 +41,13 @@ export async function undelete(
  */
 export async function undeleteAtEdge(
   documents: OpenDocuments,
-  { creation: _, ...access }: DocumentAccess,
+  { creation: _, ...keys }: DocumentAccess,
   limits: CallOptions = {},
 ): Promise<Replica> {
   // This replica only writes the `undelete` entry and never edits, so a throwaway Y.Doc will do.
   const options = { doc: new Y.Doc(), schema: NO_SCHEMA }
-  const replica = await documents.load({ ...access, wantsUndelete: true }, options)
+  const access = { ...keys, wantsUndelete: true }
+  const replica = await documents.load(access, options)
 
   await waitForEdge(documents, access, replica, limits).catch((error) => {
     throw error.code === 'deleted' ? refusedUndeletionError(replica.membership) : error

@@ -161,8 +161,8 @@ describe('the playground on a local edge', () => {
     await expect.poll(() => missingFrom(readWire())).toEqual([])
     expect(readWire()).not.toMatch(/secret cake|Still there|for later|no server/)
 
-    // WebRTC's signaling is not encrypted, so a search does find what is there.
-    await page.getByLabel('Search the frames').fill('candidate')
+    // A search does find what is there.
+    await page.getByLabel('Search the frames').fill(/[a-z]{3,}/i.exec(shown.join(' '))![0])
     await page.getByText(/^In [1-9]\d* of \d+ frames$/).waitFor()
     await page.getByLabel('Search the frames').fill('secret')
     await page.getByText(/^In 0 of \d+ frames$/).waitFor()
