@@ -109,7 +109,13 @@ function groupsFor(use: ClientBundleOptions['use']) {
   }
 
   const shared = SHARED_WITH_SERVER.map((path) => join(root, 'protocol/core', path))
-  return [groupOf('base', shared), groupOf('core', [join(root, 'client/connect.ts')])]
+
+  return [
+    // An application that imports only `identities` or `WaypostError` needs no more than this.
+    groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
+    groupOf('base', shared),
+    groupOf('core', [join(root, 'client/connect.ts')]),
+  ]
 }
 
 export interface ClientBundleOptions {
