@@ -1,7 +1,8 @@
 // Stores the records of a room's members that have no socket, one row each.
 //
 // Each member pays for its row from its storage budget. A room must keep working when that is used
-// up, or when storage fails. Its memory then still has the records, and only hibernation loses them.
+// up, or when storage fails. Its memory then still has the records, and only hibernation loses
+// them.
 
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
@@ -11,7 +12,9 @@ import { deleteEverything } from './storage-events.ts'
 
 const PREFIX = 'member/'
 
-/** A record is written, replaced if its member times out, and deleted by an alarm within minutes. */
+/**
+ * A record is written, replaced if its member times out, and deleted by an alarm within minutes.
+ */
 const RECORD_COST = { rows: 4, bytes: 0, retentionDays: 0 }
 
 /** The fingerprint is that of the settings under which the member was admitted. */

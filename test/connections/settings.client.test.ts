@@ -68,6 +68,7 @@ it('drops a large room-wide message after messageTtlMs, and reports it as missed
   // Neither the edge's log nor the sender keeps a message of this size.
   const large = numbers.send(new Uint8Array(1_400_000), { timeoutMs: 1_000 })
   expect(await codeOf(large)).toBe('timeout')
+  await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(0)
 
   resume()
   await numbers.send('later')
