@@ -112,7 +112,8 @@ it('ten joins take three reports, the peer count survives hibernation, and an id
     history: expect.arrayContaining([expect.anything()]),
   })
 
-  await edge.advance(60_000)
+  // The room's alarm deletes the records of its last members within four minutes.
+  await edge.advance(240_000)
   await edge.resetMeters()
   await edge.advance(24 * HOUR_MS)
   expect(await edge.meters()).toMatchObject({ objectRequests: 0, rowsWritten: 0, awakeMs: 0 })

@@ -160,6 +160,9 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
   await exhaust(url, [agreements, documents, ...Object.values(withoutClients)])
   await exhaust(edge.urlFrom('2001:db8::2'), [ATTACKS['lists of provider records']])
 
+  // What is left of the budget is too little for those attacks, but pays for a few more leaves.
+  await pester(edge, url, 5, 10)
+
   // Simulate half an hour, and extrapolate to the rest of the day.
   const restOfDay = 47 * (await pester(edge, url, 30, 1))
   const { storedBytes } = await edge.meters()
