@@ -17,6 +17,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
   type Endpoint,
@@ -64,7 +65,11 @@ export class Connections implements MemberDirectory {
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
   readonly #lastSockets = new WeakMap<Member, WebSocket>()
 
-  constructor(ctx: DurableObjectState, env: SocketSettings, callbacks: ConnectionCallbacks) {
+  constructor(
+    ctx: DurableObjectState,
+    env: SocketSettings & ServiceEnv,
+    callbacks: ConnectionCallbacks,
+  ) {
     this.#ctx = ctx
     this.rows = new MemberRows(
       ctx,
