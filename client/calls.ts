@@ -1,3 +1,4 @@
 // The entry point of `waypost/calls`.
 
-export { calls } from './media/index.ts'
+export type { CallBlockedReason, CallEvents, RoomCall, ShareOptions } from './media/index.ts'
+export { openCall } from './media/index.ts'

@@ -8,11 +8,8 @@ import type { Edges } from './core/edge/edges.ts'
 import type { Storage } from './core/identity/storage.ts'
 import { applyBlocked, BLOCKED_PREFIX } from './core/room/blocked-peers.ts'
 
-/** Resolves when the client may be handed to the application. Closes the client if that fails. */
-export async function finishStartup(
-  client: WaypostClient,
-  signal = new AbortController().signal,
-): Promise<void> {
+/** Resolves when the client is ready. Closes the client if that fails. */
+export async function finishStartup(client: WaypostClient, signal: AbortSignal): Promise<void> {
   const { lifecycle, edges } = client.parts
   const storage = client.parts.storage as Storage // A persistent identity always has one.
 

@@ -1,14 +1,16 @@
 // Opens a client inside a Durable Object, where there is no browser storage and no network. It is
-// the counterpart of connect.ts for the *backend*, the client that acts for the application's
+// the counterpart of create-client.ts for the *backend*, the client that acts for the application's
 // server (server/member/). No page ever loads it.
 
 import { utf8 } from '../protocol/core/base/bytes.ts'
 import { identityFromRoot } from '../protocol/core/identity/root-key.ts'
 import { wipeSecrets } from '../protocol/core/identity/storage/identity-record.ts'
-import type { Feature, Waypost } from './core/api.ts'
+import type { Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock-watch.ts'
 import { Failures } from './core/base/failures.ts'
 import { requireSubtle } from './core/base/platform.ts'
+import type { WaypostClient } from './core/client.ts'
+import { ClientHandle } from './core/client-handle.ts'
 import type { LocalParts, ReplaceOption } from './core/client-parts.ts'
 import type { EdgeSockets } from './core/edge/edge-client.ts'
 import { Edges } from './core/edge/edges.ts'
@@ -19,9 +21,7 @@ import { rootFromSecret } from './core/identity/identity-secret.ts'
 import { loadIdentity } from './core/identity/load-identity.ts'
 import type { OpenIdentity } from './core/identity/open-identity.ts'
 import { openSuite } from './core/identity/open-suite.ts'
-import { finishStartup } from './finish-startup.ts'
-import { loadFeatures } from './load-features.ts'
-import { createClient } from './start-client.ts'
+import { attachClient, loadBuiltIns } from './start-client.ts'
 
 // server/member/ needs these to implement `Rows` on top of the Durable Object's storage.
 export { type Fence, wrapStorageErrors } from './core/identity/database.ts'
@@ -37,13 +37,18 @@ export interface HostedOptions {
   /** Yields the identity, and the key that encrypts `rows`. Neither is stored. */
   readonly secret: Uint8Array
   readonly replace: ReplaceOption | undefined
-  readonly features: readonly Feature[]
   /** `fetch` and `sockets` call the edge directly, instead of going through the network. */
   readonly fetch: typeof fetch
   readonly sockets: EdgeSockets
 }
 
-export async function connectHosted(options: HostedOptions): Promise<Waypost> {
+/** The client starts when its `ready` is awaited, and tries only once. */
+export function createHostedClient(options: HostedOptions): Waypost {
+  const start = (handle: ClientHandle) => startHosted(handle, options)
+  return new ClientHandle({ edge: options.edge.href }, start).api
+}
+
+async function startHosted(handle: ClientHandle, options: HostedOptions): Promise<WaypostClient> {
   const { edge, network, rows, secret, replace, fetch, sockets } = options
 
   // A client normally runs a timer to notice that its computer has slept, which cannot happen here.
@@ -64,14 +69,10 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const edges = new Edges([edge], { ...parts, fetch, sockets })
 
   // The backend has a user id of its own, so it needs the code that enrols and checks users.
-  const mayHaveUser = true
-  const features = await loadFeatures(options.features, mayHaveUser)
+  const builtIns = await loadBuiltIns({ mayHaveUser: true })
 
-  // Unlike `connect()`, this starts no reports about the quality of the client's connections.
-  const client = createClient({ ...parts, edges, iceServers: undefined }, features)
-  await finishStartup(client)
-
-  return client.api
+  // Unlike `startClient`, this starts no reports about the quality of the client's connections.
+  return attachClient(handle, { ...parts, edges, iceServers: undefined }, builtIns)
 }
 
 async function openIdentity(secret: Uint8Array, rows: Rows): Promise<OpenIdentity> {

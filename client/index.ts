@@ -18,29 +18,25 @@ export {
   WaypostError,
 } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
-export { connect } from './connect.ts'
 export type {
   ByteStream,
   Channel,
   ChannelOptions,
-  Connecting,
-  ConnectOptions,
+  ClientOptions,
   Contact,
-  Feature,
   FileOptions,
   FileResult,
   Handle,
   HandleEvents,
+  HandleOptions,
   HandleState,
   Identities,
   IdentitySecret,
   IncomingFile,
-  JoinOptions,
   ListenerOptions,
   LoggedInWaypost,
   MailOptions,
   MailReceipt,
-  MediaBlockedReason,
   MessageInfo,
   On,
   Peer,
@@ -51,11 +47,14 @@ export type {
   PresenceScope,
   Priority,
   Reachability,
+  ReadyRoom,
+  ReadyWaypost,
   Receipt,
   Room,
   RoomChannel,
   RoomFileOptions,
   RoomHost,
+  RoomOptions,
   RoomPeer,
   RoomSelf,
   SendOptions,
@@ -67,7 +66,7 @@ export type {
   Via,
   Waypost,
 } from './core/api.ts'
-export { failover } from './failover.ts'
+export { createClient } from './create-client.ts'
 
 const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
 const openIdentities = async () => (await loadIdentities()).identitiesIn()

@@ -7,8 +7,9 @@
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { utf8 } from '../protocol/core/base/bytes.ts'
-import { WaypostError } from '../protocol/core/base/errors.ts'
+import { keepTrying } from './core/base/keep-trying.ts'
 import type { WaypostClient } from './core/client.ts'
+import { getClientHandle } from './core/client-handle.ts'
 import type { LoginSession } from './core/edge/login-session.ts'
 import type { Storage } from './core/identity/storage.ts'
 
@@ -16,7 +17,7 @@ type Claims = LoginGrant['claims']
 
 const STORAGE_KEY = 'login/claims'
 
-/** Resolves once `waypost.claims` is set. Only an offline start waits for storage, or fails. */
+/** Resolves once `waypost.claims` is set. Only an offline start waits for anything. */
 export async function followClaims(client: WaypostClient, session: LoginSession): Promise<void> {
   const { api, parts } = client
   const storage = parts.storage as Storage // A user's identity is always persistent.
@@ -34,7 +35,8 @@ export async function followClaims(client: WaypostClient, session: LoginSession)
   if (session.grant === undefined) {
     const stored = await readClaims(storage)
     if (stored === undefined && session.grant === undefined) {
-      throw missingClaimsError()
+      const askHandler = () => session.request({ action: 'connect' })
+      await keepTrying(askHandler, api.signal, (error) => getClientHandle(api, 'auth').shared.setFailure(error))
     }
 
     claims = stored ?? undefined
@@ -54,12 +56,6 @@ export async function followClaims(client: WaypostClient, session: LoginSession)
       client.listeners.emit('status', api.status())
     }
   })
-}
-
-function missingClaimsError(): WaypostError {
-  const problem =
-    "the login handler is unreachable, and this device has not stored the user's login"
-  return new WaypostError('edge-unreachable', problem, { hint: 'Connect again when online.' })
 }
 
 /** Resolves to null if the handler gave no claims, and to undefined if nothing is stored. */

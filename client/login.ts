@@ -11,7 +11,7 @@
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
-import type { ConnectOptions } from './core/api.ts'
+import type { ClientOptions } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
 import { LastUser } from './core/edge/last-user.ts'
 import { signedOutError } from './core/edge/login-grants.ts'
@@ -35,7 +35,7 @@ import {
 import { followAccess } from './login-access.ts'
 import { followClaims } from './login-claims.ts'
 
-interface LoginOptions extends ConnectOptions {
+interface LoginOptions extends ClientOptions {
   /** The folder in which identities are stored. `waypost/node` sets it. */
   readonly directory?: string
 }
@@ -44,41 +44,16 @@ interface LoginOptions extends ConnectOptions {
  * Opens the client once the user is known. Its options have `network`, `identity` and `token`, but
  * no `auth`.
  */
-type OpenClient = (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>
+type OpenClient = (options: ClientOptions, login: LoginSession) => Promise<WaypostClient>
 
 /** `sentRequest` is the first request to the handler, if the caller has already sent it. */
-export async function connectWithLogin(
-  { onSignedOut = () => {}, ...options }: LoginOptions,
-  sentRequest: FirstRequest | undefined,
-  open: OpenClient,
-): Promise<WaypostClient> {
-  if (typeof onSignedOut !== 'function') {
-    throw new TypeError('connect: onSignedOut must be a function')
-  }
-
-  const notifyIfSignedOut = (error: unknown) => {
-    if (error instanceof WaypostError && error.code === 'signed-out') {
-      onSignedOut(error)
-    }
-  }
-
-  try {
-    const client = await openAsUser(options, sentRequest, open)
-    client.api.on('close', notifyIfSignedOut)
-    return client
-  } catch (error) {
-    notifyIfSignedOut(error)
-    throw error
-  }
-}
-
-async function openAsUser(
+export async function startWithLogin(
   loginOptions: LoginOptions,
   sentRequest: FirstRequest | undefined,
   open: OpenClient,
 ): Promise<WaypostClient> {
   checkLoginOptions(loginOptions)
-  const { auth, secret: pageSecret, directory, ...clientOptions } = loginOptions
+  const { auth, userId: expectedUserId, secret: pageSecret, directory, onSignedOut: _, ...clientOptions } = loginOptions
   const isReplacing = clientOptions.replace?.identity === true
 
   // Find out who is logged in.
@@ -86,6 +61,12 @@ async function openAsUser(
   const request = sentRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get())
   const { user, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
   const { network, userId } = user
+  if (userId !== (expectedUserId ?? userId)) {
+    throw new WaypostError('signed-out', `the login handler names another user than '${expectedUserId}'`, {
+      hint: 'Pass the same `userId` to the client as to `backend.authorize()`.',
+    })
+  }
+
   if (pageSecret !== undefined && firstGrant !== undefined) {
     checkServerHasNoSecret(firstGrant)
   }
@@ -115,7 +96,6 @@ async function openAsUser(
   )
 
   if (!isReplacing && serverKnowsOtherIdentity(session, client.api.id)) {
-    await client.close()
     throw conflictError(session)
   }
 
@@ -124,13 +104,7 @@ async function openAsUser(
 
   followLogin(client, session, lastUser)
   followAccess(client, session)
-
-  try {
-    await followClaims(client, session)
-  } catch (error) {
-    await client.close()
-    throw error
-  }
+  await followClaims(client, session)
 
   return client
 }
@@ -178,17 +152,17 @@ function checkLoginOptions(
   checkAuth(auth as Auth)
 
   if (identity !== undefined || token !== undefined) {
-    throw new TypeError('connect: `auth` replaces `identity` and `token`, so leave those out')
+    throw new TypeError('createClient: `auth` replaces `identity` and `token`, so leave those out')
   }
 
   if (network !== undefined) {
     throw new TypeError(
-      'connect: with `auth`, your server names the network, in `createBackend(env, { network })`',
+      'createClient: with `auth`, your server names the network, in `createBackend(env, { network })`',
     )
   }
 
   if (secret !== undefined && typeof secret !== 'function') {
-    throw new TypeError('connect: secret must be a function, which is called once per device')
+    throw new TypeError('createClient: secret must be a function, which is called once per device')
   }
 }
 
@@ -213,9 +187,7 @@ async function logIn(
 
     return { user: answer, firstGrant: answer }
   } catch (error) {
-    if (signal?.aborted) {
-      throw new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
-    }
+    signal?.throwIfAborted()
 
     // An offline start must not let in a user whom the handler has refused.
     if (error instanceof WaypostError && error.code === 'not-allowed') {
@@ -241,7 +213,8 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
     session.tokens.refresh().catch(failures.reporter('checking the login'))
   })
 
-  client.api.on('close', (error) => {
+  client.api.signal.addEventListener('abort', () => {
+    const { error } = client.api
     stopWatching()
 
     // Forget the user if their login has ended. If their identity was only replaced, they are still

@@ -1,3 +1,3 @@
 // The entry point of `waypost/mail`.
 
-export { disablePush, enablePush, mail } from './mail/index.ts'
+export { disablePush, enablePush, type Mail, openMail } from './mail/index.ts'

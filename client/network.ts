@@ -2,6 +2,6 @@
 // each other.
 
 export type { ConnectionSettings, HeldLink, RankedEdge } from './connections/index.ts'
-export { configure, connections, hold, rankEdges } from './connections/index.ts'
-export { peerExchange } from './peer-exchange/index.ts'
+export { configure, enableConnections, hold, rankEdges } from './connections/index.ts'
+export { enablePeerExchange } from './peer-exchange/index.ts'
 export { redeemVoucher, vouchFor } from './users/api.ts'

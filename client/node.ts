@@ -12,4 +12,4 @@ export type {
   PeerSource,
   Transport,
 } from './node/index.ts'
-export { connect, findPeers, nodeStatus } from './node/index.ts'
+export { createClient, findPeers, nodeStatus } from './node/index.ts'

@@ -1,74 +1,96 @@
-// Creates a client from its parts and its features.
+// Creates a client from its parts, and opens its features. The application chooses most of those by
+// importing them. The *built-ins* follow from the client's options instead.
 
-import type { ConnectOptions } from './core/api.ts'
+import type { ClientOptions, ReadyWaypost } from './core/api.ts'
 import { setDeadline } from './core/base/deadline.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
-import { missingFeatureError } from './core/base/missing-feature.ts'
-import { WaypostClient } from './core/client.ts'
+import { getClient, WaypostClient } from './core/client.ts'
+import type { ClientHandle } from './core/client-handle.ts'
 import type { ClientParts, LocalParts } from './core/client-parts.ts'
 import { loadRequestCode as loadHttpRequestCode } from './core/edge/edge-server.ts'
 import { Edges } from './core/edge/edges.ts'
 import { checkedIceServers } from './core/webrtc/ice-servers.ts'
-import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
 
 /** On a slow phone, the code for reports would otherwise compete with the first messages. */
 const REPORTS_DELAY_MS = 1_500
 
-const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))
-const loadReports = (options: LoadOptions) =>
-  loadCode<FeatureCode>(() => import('./reports.ts'), options)
+/** `open` is missing if its feature has been deleted from the repository. */
+interface BuiltIn {
+  /** Called before the client is created. Throws if the edges' addresses are not acceptable. */
+  checkEdges?(urls: readonly URL[]): void
+  open?(waypost: ReadyWaypost): unknown
+  /** With a persistent identity, `ready` waits for this after all features have opened. */
+  finishStartup?(client: WaypostClient, signal: AbortSignal): Promise<void>
+}
 
-/** Resolves when the client may be handed to the application. */
+interface Needs extends Pick<ClientOptions, 'debug'> {
+  /** True if the client has a token or a persistent identity. */
+  readonly mayHaveUser: boolean
+  readonly failsOver?: boolean
+}
+
+const loadUserChecks = () => loadCode<BuiltIn>(() => import('./user-checks.ts'))
+const loadReports = (options: LoadOptions) =>
+  loadCode<BuiltIn>(() => import('./reports.ts'), options)
+
+export async function loadBuiltIns({ mayHaveUser, failsOver, debug }: Needs): Promise<BuiltIn[]> {
+  return Promise.all([
+    mayHaveUser ? loadUserChecks() : {},
+    failsOver ? loadCode(() => import('./core/host/open-failover.ts')) : {},
+    debug ? loadDebugLog(debug) : {},
+  ])
+}
+
+async function loadDebugLog(debug: true | ((line: string) => void)): Promise<BuiltIn> {
+  const { startDebugLog } = await loadCode(() => import('./core/debug-log.ts'))
+  return { open: (waypost) => startDebugLog(getClient(waypost), debug) }
+}
+
+/** Resolves when the client is ready. */
 export async function startClient(
+  handle: ClientHandle,
   parts: LocalParts,
   urls: readonly URL[],
-  features: LoadedFeatures,
-  options: ConnectOptions,
+  builtIns: readonly BuiltIn[],
 ): Promise<WaypostClient> {
-  const { debug, signal } = options
-  if (urls.length > 1 && !features.names.includes('failover')) {
-    throw missingFeatureError('connect: a list of edges', 'failover')
-  }
-
-  for (const feature of features.modules) {
-    feature.checkEdges?.(urls)
+  const { options, api } = handle
+  for (const builtIn of builtIns) {
+    builtIn.checkEdges?.(urls)
   }
 
   const iceServers = options.iceServers && checkedIceServers(options.iceServers)
-  signal?.throwIfAborted()
+  api.signal.throwIfAborted()
 
   const edges = new Edges(urls, parts)
-  const client = createClient({ ...parts, edges, iceServers }, features)
-  startBackgroundWork(client)
-
-  if (debug) {
-    const { startDebugLog } = await loadDebugLog()
-    startDebugLog(client, debug)
-  }
-
-  // A stored identity must restore its blocked peers, and enrol at the edge, before it is used.
-  if (parts.isPersistent) {
-    for (const feature of features.modules) {
-      await feature.finishStartup?.(client, signal)
-    }
-  }
-
-  return client
+  return attachClient(handle, { ...parts, edges, iceServers }, builtIns, startBackgroundWork)
 }
 
-/** All features are open when this returns, so none of them can miss a message. */
-export function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
-  const client = new WaypostClient(parts, {
-    names: features.names,
-    async startVerifying(waypost) {
-      const userChecks = await loadUserChecks()
-      userChecks.open?.(waypost)
-    },
+/** Creates the handle's client, opens its features, and resolves when it is ready. */
+export async function attachClient(
+  handle: ClientHandle,
+  parts: ClientParts,
+  builtIns: readonly BuiltIn[],
+  onCreated?: (client: WaypostClient) => void,
+): Promise<WaypostClient> {
+  const { api } = handle
+  const client = new WaypostClient(parts, handle, async () => {
+    const userChecks = await loadUserChecks()
+    userChecks.open?.(api)
   })
 
-  for (const feature of features.modules) {
-    feature.open?.(client.api)
-  }
+  const featuresOpened = handle.attach(client, () => {
+    for (const builtIn of builtIns) {
+      builtIn.open?.(api)
+    }
+  })
+  onCreated?.(client)
+
+  // A stored identity must restore its blocked peers, and enrol at the edge, before it is used.
+  const checks = parts.isPersistent ? builtIns : []
+  await Promise.all([
+    featuresOpened,
+    ...checks.map((builtIn) => builtIn.finishStartup?.(client, api.signal)),
+  ])
 
   return client
 }

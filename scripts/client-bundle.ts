@@ -114,7 +114,7 @@ function groupsFor(use: ClientBundleOptions['use']) {
     // An application that imports only `identities` or `WaypostError` needs no more than this.
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
-    groupOf('core', [join(root, 'client/connect.ts')]),
+    groupOf('core', [join(root, 'client/create-client.ts')]),
   ]
 }
 

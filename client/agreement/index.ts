@@ -16,8 +16,7 @@ import {
   type OpenHandle,
   openHandle,
   type Room,
-  type Waypost,
-} from '../core/index.ts'
+  type Waypost, whenReady } from '../core/index.ts'
 import { openSuite } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
@@ -57,6 +56,7 @@ export async function openAgreement<Value = unknown>(
   const untypedOptions = options as AgreementOptions
   checkAgreementOptions(untypedOptions)
 
+  await whenReady(target, 'openAgreement', options)
   const { host, name, room, createScope } = resolveTarget(target)
   const { timeoutMs, signal } = options
 
@@ -152,7 +152,7 @@ export async function verifyDecision<Value = unknown>(
 
 /** Only the client has a `join` method. Anything else must be a room. */
 function isClient(target: AnyRoom | Waypost): target is Waypost {
-  return typeof (target as Waypost | undefined)?.join === 'function'
+  return typeof (target as Waypost | undefined)?.room === 'function'
 }
 
 function checkAgreementOptions(options: AgreementOptions): void {

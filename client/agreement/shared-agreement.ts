@@ -174,7 +174,7 @@ export class SharedAgreement {
 
     // An unchanged error stays the same object, so that it does not look like a new state.
     const isSameError = error?.message === this.#resource.error?.message
-    const state = this.#edge.isConnected ? 'connected' : 'reconnecting'
+    const state = this.#edge.isConnected ? 'online' : 'offline'
     this.#resource.setState(state, isSameError ? this.#resource.error : error)
   }
 

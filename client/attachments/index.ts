@@ -25,8 +25,7 @@ import {
   type FeatureHost,
   getFeatureHost,
   nowMs,
-  type Waypost,
-} from '../core/index.ts'
+  type Waypost, whenReady } from '../core/index.ts'
 import type {
   Attachment,
   AttachmentCallOptions,
@@ -67,6 +66,7 @@ export async function upload(
   checkDuration('upload: ttlMs', options.ttlMs, ATTACHMENT_TTL_MAX_MS)
   checkFile('upload', file)
 
+  await whenReady(waypost, 'upload', options)
   const host = getFeatureHost(waypost, 'attachments')
   return withinLimits(host, 'upload', options, (signal) =>
     sealAndUpload(host, new FileSealer(host.suite, file), { ...options, signal }),
@@ -158,6 +158,7 @@ export async function download(
     })
   }
 
+  await whenReady(waypost, 'download', options)
   const host = getFeatureHost(waypost, 'attachments')
   return withinLimits(host, 'download', options, async (signal) => {
     const fitsCache = reference.size <= CACHED_FILE_BYTES_MAX
@@ -177,12 +178,13 @@ export async function download(
 }
 
 /** Like `download`, but keeps looking for a document's missing file. `useAttachment` calls this. */
-export function downloadWhenAvailable(
+export async function downloadWhenAvailable(
   waypost: Waypost,
   attachment: Attachment,
   options: AttachmentDownloadOptions & { readonly signal: AbortSignal },
   onMissing: (error: WaypostError) => void,
 ): Promise<File> {
+  await whenReady(waypost, 'download', { signal: options.signal, timeoutMs: Infinity })
   const host = getFeatureHost(waypost, 'attachments')
   const tryOnce = () => download(waypost, attachment, options)
   return retryWhileMissing(host, attachment, options.signal, tryOnce, onMissing)
@@ -194,6 +196,8 @@ export async function stream(
   options: AttachmentTransferOptions = {},
 ): Promise<ReadableStream<Uint8Array>> {
   checkOptions('stream', options, TRANSFER_OPTIONS)
+  await whenReady(waypost, 'stream', options)
+
   const host = getFeatureHost(waypost, 'attachments')
   const reader = await ChunkReader.open(host, checkedReference(attachment), {
     onProgress: options.onProgress,
@@ -230,6 +234,8 @@ export async function remove(
   checkOptions(callName, options, CALL_OPTIONS)
 
   const address = checkedAddress(callName, attachment, document)
+  await whenReady(waypost, callName, options)
+
   const host = getFeatureHost(waypost, 'attachments')
   await withinLimits(host, callName, options, (signal) =>
     sendChange(host, { method: 'DELETE', address, signal }, document),

@@ -16,8 +16,7 @@ import {
   type OpenHandle,
   openHandle,
   type Resource,
-  type Room,
-} from '../core/index.ts'
+  type Room, whenReady } from '../core/index.ts'
 import type { Compute, ComputeEvents, ComputeOptions, NodeWorker } from './api.ts'
 import { Averages } from './averages.ts'
 import { checkCount } from './calls.ts'
@@ -51,6 +50,7 @@ export async function openCompute<Presence extends object>(
   room: Room<Presence>,
   options: ComputeOptions = {},
 ): Promise<Compute> {
+  await whenReady(room, 'openCompute', options)
   const applicationRoom = getApplicationRoom(room, 'openCompute')
   const resolvedOptions = readOptions(options)
   const host = getFeatureHost(applicationRoom.waypost, 'compute')

@@ -2,10 +2,10 @@
 // bandwidth. The functions here forward to the implementation in connections.ts, which loader.ts
 // loads on first use.
 //
-// Applications use `connections`, `configure` and `hold`. The rest is for other features.
+// Applications use `enableConnections`, `configure` and `hold`. The rest is for other features.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { type Contact, type Feature, loadCode, type PeerId, type Waypost } from '../core/index.ts'
+import { type Contact, enableFeature, loadCode, type PeerId, type Waypost, whenReady } from '../core/index.ts'
 import type { Holder, HolderListener } from './holder.ts'
 import { getLoader } from './loader.ts'
 import type { ConnectionsStatus, HeldLink, Overlay, OverlayListener } from './types.ts'
@@ -34,11 +34,10 @@ declare module '../core/index.ts' {
  * which path and which TURN server are fastest. The other functions here turn all that on too.
  *
  * @example
- * const waypost = await connect('/edge', { features: [connections] })
+ * enableConnections(waypost)
  */
-export const connections: Feature = {
-  name: 'connections',
-  load: async () => ({ open: enableConnections }),
+export function enableConnections(waypost: Waypost): void {
+  enableFeature(waypost, 'connections', getLoader) // The first call of `getLoader` installs it.
 }
 
 /**
@@ -54,6 +53,9 @@ export async function configure(
   waypost: Waypost,
   settings: Partial<ConnectionSettings>,
 ): Promise<void> {
+  enableConnections(waypost)
+  await whenReady(waypost, 'configure')
+
   const implementation = await getLoader(waypost).load()
   implementation.configure(settings)
 }
@@ -69,6 +71,7 @@ export async function configure(
  * link.release()
  */
 export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<HeldLink> {
+  await whenReady(waypost, 'hold')
   const implementation = await getLoader(waypost).load()
   return implementation.hold(peer)
 }
@@ -115,9 +118,4 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
  */
 export function yieldToReliableMessages(waypost: Waypost, signal: AbortSignal): void {
   getLoader(waypost).interactivity.countReliableMessages(signal)
-}
-
-/** Does what listing `connections` among the client's features does. */
-export function enableConnections(waypost: Waypost): void {
-  getLoader(waypost) // The first call installs the feature.
 }

@@ -123,7 +123,7 @@ function estimateLoad(difficulty: number): number {
  *
  * @example
  * const ranked = await rankEdges(['https://one.example/edge', 'https://two.example/edge'])
- * const waypost = await connect(ranked.map(({ url }) => url))
+ * const waypost = createClient({ edge: ranked.map(({ url }) => url) })
  */
 export async function rankEdges(
   urls: readonly string[],

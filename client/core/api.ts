@@ -7,16 +7,18 @@ export type { Channel, ChannelEvents, ChannelOptions, RoomChannel, Schema } from
 export type {
   ClientEvents,
   LoggedInWaypost,
+  ReadyWaypost,
   SignOutOptions,
   Status,
   Waypost,
 } from './api/client.ts'
-export type { Connecting, ConnectOptions, Feature } from './api/connect.ts'
+export type { ClientOptions } from './api/client-options.ts'
 export type {
   CallOptions,
   Closable,
   Handle,
   HandleEvents,
+  HandleOptions,
   HandleState,
   ListenerOptions,
   On,
@@ -37,12 +39,12 @@ export type {
   Via,
 } from './api/peers.ts'
 export type {
-  JoinArguments,
-  JoinOptions,
-  MediaBlockedReason,
+  ReadyRoom,
   Room,
+  RoomArguments,
   RoomEvents,
   RoomHost,
+  RoomOptions,
 } from './api/rooms.ts'
 export type {
   ByteStream,

@@ -6,7 +6,7 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
-import type { ConnectOptions, Waypost } from './api.ts'
+import type { ClientOptions, ReadyWaypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
 import type { EdgeSockets } from './edge/edge-client.ts'
@@ -22,7 +22,7 @@ export const loadIdentities = () => loadCode(() => import('./identity/identity-m
 const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))
 
 /** What follows from the application's call of `connect()`. */
-export interface ClientOptions {
+export interface ClientSettings {
   readonly network: string
   /**
    * Set if the platform or the application allows no direct connections. A feature that brings its
@@ -36,8 +36,8 @@ export interface ClientOptions {
   /** Set if the application has passed `auth`. */
   readonly login?: Login | undefined
   readonly replace?: ReplaceOption | undefined
-  /** Calls `connect()` for a second client, with the same arguments apart from the overrides. */
-  connectAgain?(overrides: { [name in keyof ConnectOptions]?: unknown }): Promise<Waypost>
+  /** Starts a second client, with the same options apart from the overrides. It tries only once. */
+  connectAgain?(overrides: { [name in keyof ClientOptions]?: unknown }): Promise<ReadyWaypost>
 }
 
 /** The option `replace` of `connect()`. */
@@ -49,7 +49,7 @@ export interface ReplaceOption {
 }
 
 /** The parts that do not depend on an edge. */
-export interface LocalParts extends ClientOptions, IdentityInUse {
+export interface LocalParts extends ClientSettings, IdentityInUse {
   /** True if the identity is stored on this device. */
   readonly isPersistent: boolean
   /**
@@ -74,7 +74,7 @@ export interface ClientParts extends LocalParts {
 /** Opens the chosen persistent identity, or creates an ephemeral one if there is no choice. */
 export async function openParts(
   choice: IdentityChoice | undefined,
-  options: ClientOptions,
+  options: ClientSettings,
   signal?: AbortSignal,
 ): Promise<LocalParts> {
   const isPersistent = choice !== undefined

@@ -9,7 +9,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { MailOptions, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
-import { type FeatureName, importHint } from './base/missing-feature.ts'
+import { FEATURE_HINTS, missingFeatureError } from './base/missing-feature.ts'
 import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from './base/recipient.ts'
 import { NO_ROOM } from './channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
@@ -19,24 +19,38 @@ import type { RoomRegistry } from './room/room-registry.ts'
 import type { SenderServices } from './room/room-sender.ts'
 import type { PeerStream } from './streams/stream.ts'
 
-const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${importHint('mail')}`
+const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`
 
 /** What sending needs from the client (client.ts). */
 interface SendingClient extends SenderServices {
   readonly isClosed: boolean
   readonly closedError: WaypostError | undefined
   readonly rooms: RoomRegistry
-  hasFeature(feature: FeatureName): boolean
-  requireFeature(feature: FeatureName, what: string): void
+}
+
+/** The client as the application holds it (client-handle.ts). */
+interface SendingHandle {
+  readonly shared: ChannelOwner['shared']
+  readonly features: ReadonlyMap<string, unknown>
+  readonly client: SendingClient | undefined
 }
 
 export class ClientSender implements ChannelOwner {
   readonly room = NO_ROOM
   readonly extraOptions = ROUTER_OPTIONS
-  readonly #client: SendingClient
+  readonly #handle: SendingHandle
 
-  constructor(client: SendingClient) {
-    this.#client = client
+  constructor(handle: SendingHandle) {
+    this.#handle = handle
+  }
+
+  get shared(): ChannelOwner['shared'] {
+    return this.#handle.shared
+  }
+
+  /** The channels make their calls only once the client is ready. */
+  get #client(): SendingClient {
+    return this.#handle.client as SendingClient
   }
 
   /**
@@ -53,8 +67,9 @@ export class ClientSender implements ChannelOwner {
     }
 
     const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
-    if (mailOption !== undefined) {
-      this.#client.requireFeature('mail', `send: ${mailOption}`)
+    const hasMail = this.#handle.features.has('mail')
+    if (mailOption !== undefined && !hasMail) {
+      throw missingFeatureError(`send: ${mailOption}`, 'mail')
     }
 
     if (options.reliable === false) {
@@ -67,7 +82,7 @@ export class ClientSender implements ChannelOwner {
 
     const link = this.checkAndFindLink(to, 'send')
     if (link === undefined) {
-      throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
+      throwUnreachable(to, hasMail ? undefined : OFFLINE_HINT)
     }
 
     // What must not wait behind earlier messages, such as a reply, has its own queue in the link.
@@ -158,13 +173,8 @@ export class ClientSender implements ChannelOwner {
 
   // ---- what the channels ask of the client and its features -------------------------------------
 
-  /** Tells the router of a new listener, or throws if the event needs mail and that is missing. */
   onListen(event: string): void {
-    if (this.#router !== undefined) {
-      this.#router.listenerAdded(event)
-    } else if (event === 'receipt') {
-      this.#client.requireFeature('mail', "the event 'receipt'")
-    }
+    this.#router?.listenerAdded(event)
   }
 
   withoutSelf(list: readonly To[]): readonly To[] | undefined {
@@ -173,11 +183,11 @@ export class ClientSender implements ChannelOwner {
 
   /** The callback through which features observe each `send()`, once a feature is open. */
   get onSend(): ChannelOwner['onSend'] {
-    return this.#client.features?.onSend
+    return this.#handle.client?.features?.onSend
   }
 
   get isClosed(): boolean {
-    return this.#client.isClosed
+    return this.#handle.client?.isClosed ?? false
   }
 
   openStream(endpoint: Endpoint): Promise<PeerStream> {
@@ -189,7 +199,7 @@ export class ClientSender implements ChannelOwner {
   }
 
   get #router(): MessageRouter | undefined {
-    return this.#client.features?.extensions.messageRouter
+    return this.#handle.client?.features?.extensions.messageRouter
   }
 }
 

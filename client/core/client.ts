@@ -1,85 +1,73 @@
-// The client behind the object that `connect()` returns. It owns the rooms, the links to peers and
-// the channels outside rooms, passes their events on to each other, and closes them in order.
+// The client that works behind the object that `createClient()` returns (client-handle.ts). It owns
+// the rooms' connections and the links to peers, passes their events on to each other, and closes
+// them in order.
 //
-// Applications see only `api`. *Features* are the optional parts, such as mail and documents, and
-// reach the client through host/feature-host.ts. A *link* is the connection to one *endpoint* of a
-// peer, such as a browser tab. A room's *view* is the part of it that the application sees.
+// *Features* are the optional parts, such as mail and documents, and reach the client through
+// host/feature-host.ts. A *link* is the connection to one *endpoint* of a peer, such as a browser
+// tab. A room's *view* is the part of it that the application sees.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
 import type { Lane } from '../../protocol/core/link/frames.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import type {
-  ChannelOptions,
-  ClientEvents,
-  Contact,
-  Fields,
-  JoinOptions,
-  Room,
-  SignOutOptions,
-  Via,
-  Waypost,
-} from './api.ts'
+import type { ClientEvents, Contact, ReadyWaypost, SignOutOptions, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
-import { Listeners } from './base/listeners.ts'
+import { waitForDelays } from './base/handles.ts'
+import type { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
-import { type FeatureName, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
-import { Channels } from './channels/channels.ts'
+import type { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
 import { loadStreams } from './channels/lazy-modules.ts'
 import type { ClientFeatures, Monitor } from './client-features.ts'
 import type { ClientParts } from './client-parts.ts'
-import { ClientSender } from './client-sender.ts'
+import type { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
 import { routeMessage, routeRoomMessage, routeServiceMessage } from './incoming.ts'
 import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room/active-room.ts'
-import { setBlockedAndSave } from './room/blocked-peers.ts'
-import { joinRoom } from './room/join-room.ts'
 import type { RoomConnection } from './room/room-connection.ts'
 import { RoomRegistry } from './room/room-registry.ts'
 import { buildStatus } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
 import type { Tracer } from './tracer.ts'
 
-/** The core imports no feature, so `connect()` supplies this. */
-export interface FeatureSetup {
-  /** The names of the features that the application has chosen. */
-  readonly names: readonly string[]
-  /** Downloads and starts the code that verifies which key belongs to which user. */
-  startVerifying(waypost: Waypost): Promise<void>
+/** What the application holds of its client. client-handle.ts implements it. */
+export interface ApplicationSide {
+  readonly api: ReadyWaypost
+  readonly shared: { readonly isReady: boolean }
+  readonly scope: { readonly listeners: Listeners<ClientEvents> }
+  readonly channels: Channels<Contact>
+  readonly sender: ClientSender
+  /** Closes the application's handles. */
+  onClosing(error: WaypostError | undefined): void
+  onClosed(error: WaypostError | undefined): void
 }
 
 const clients = new WeakMap<object, WaypostClient>()
 
-/** Returns the client behind an object that `connect()` or `join()` returned. */
+/** Returns the client behind an object that `createClient()` has returned. */
 export function getClient(waypost: object): WaypostClient {
   const client = clients.get(waypost)
   if (client === undefined) {
-    throw new TypeError('expected a client returned by `await connect()`')
+    throw new TypeError('expected a client that is ready, as from `await createClient(…).ready`')
   }
 
   return client
 }
 
 export class WaypostClient implements ActiveRoomOwner, LinksListener {
-  readonly api: Waypost
+  readonly api: ReadyWaypost
   readonly parts: ClientParts
   readonly links: Links
   readonly rooms = new RoomRegistry(() => this.#scheduleStatusEvent())
   /** The client's own channels, which belong to no room, and the transport of their messages. */
   readonly channels: Channels<Contact>
   readonly sender: ClientSender
-  readonly listeners = new Listeners<ClientEvents>('waypost', [
-    'status',
-    'access',
-    'keychange',
-    'close',
-  ])
+  readonly listeners: Listeners<ClientEvents>
   readonly drops = new DropCounts()
   /** The features that receive streams, by the streams' label. */
   readonly streamHandlers = new Map<string, StreamHandler>()
@@ -96,21 +84,27 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
   closedError: WaypostError | undefined
 
-  readonly #featureNames: readonly string[]
+  readonly #application: ApplicationSide
   /** Does its work only once, however often it is called. */
   readonly #startVerifying: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
   #lastUpdateNumber = 0
   #lastStay = 0
 
-  constructor(parts: ClientParts, setup: FeatureSetup) {
+  /**
+   * The core imports no feature, so the caller supplies `startVerifying`. It downloads and starts
+   * the code that verifies which key belongs to which user.
+   */
+  constructor(parts: ClientParts, application: ApplicationSide, startVerifying: () => Promise<void>) {
     this.parts = parts
-    this.sender = new ClientSender(this)
-    this.channels = new Channels(this.sender)
+    this.#application = application
+    this.api = application.api
+    this.listeners = application.scope.listeners
+    this.sender = application.sender
+    this.channels = application.channels
     this.links = new Links(parts, this)
-    this.#featureNames = setup.names
     this.#startVerifying = lazy(async () => {
-      await setup.startVerifying(this.api)
+      await startVerifying()
       this.features?.verifyAllMembers()
     })
 
@@ -130,7 +124,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       parts.tokens.onChange = this.#scheduleStatusEvent
     }
 
-    this.api = this.#createApi()
     clients.set(this.api, this)
   }
 
@@ -141,28 +134,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   nextStay(): number {
     return ++this.#lastStay
-  }
-
-  #createApi(): Waypost {
-    const { id, connectionId } = this.parts.identity
-    const close = () => this.close()
-
-    return {
-      id,
-      userId: undefined,
-      connectionId,
-      join: (name: string, options?: JoinOptions<Fields>) => joinRoom(this, name, options),
-      // `open` is typed as returning a room's channel. That type hides the `id` that the promise
-      // from `send()` has on the client's own channels, so we have to cast.
-      channel: (name: string, options?: ChannelOptions<never>) =>
-        this.channels.open(name, options) as never,
-      block: (peer, isBlocked = true) => setBlockedAndSave(this, peer, isBlocked),
-      signOut: (options) => this.#signOut(options),
-      status: () => buildStatus(this),
-      on: (event, listener, options) => this.listeners.add(event, listener, options),
-      close,
-      [Symbol.asyncDispose]: close,
-    } as Waypost
   }
 
   get isClosed(): boolean {
@@ -188,17 +159,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
   })
 
-  hasFeature(feature: FeatureName): boolean {
-    return this.#featureNames.includes(feature)
-  }
-
-  /** `what` names the call or the option that needs the feature. */
-  requireFeature(feature: FeatureName, what: string): void {
-    if (!this.hasFeature(feature)) {
-      throw missingFeatureError(what, feature)
-    }
-  }
-
   // ---- rooms ------------------------------------------------------------------------------------
 
   /** Creates a room and lists it under its name, without starting to join it. */
@@ -206,11 +166,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     const room = new ActiveRoom(name, this, options)
     this.rooms.setCurrent(room)
     return room
-  }
-
-  /** Lets `getClient` find this client by an object that `join()` has returned. */
-  registerHandle(room: Room<Fields>): void {
-    clients.set(room, this)
   }
 
   /** Takes away a member's rights if its key is not that of the user whom the edge has named. */
@@ -313,7 +268,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   // ---- closing ----------------------------------------------------------------------------------
 
-  #signOut(options: SignOutOptions | undefined): Promise<void> {
+  signOut(options: SignOutOptions | undefined): Promise<void> {
     const { lifecycle } = this.parts
     if (lifecycle !== undefined) {
       return lifecycle.signOut(this, options)
@@ -349,14 +304,19 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     this.features?.abort(error)
 
+    // If we close during our start, the application gets the error with which that fails instead.
+    const application = this.#application.shared.isReady ? this.#application : undefined
+
     // The rooms keep their sockets open until the peers have learnt that our streams have ended.
     const streamsClosed = this.streams?.close()
-    await this.rooms.leaveAll(streamsClosed, error)
+    const leaving = this.rooms.leaveAll(streamsClosed, error)
+    application?.onClosing(error)
+    await leaving
 
     // `saved` rejects if a feature cannot save its work. We must still release everything, so we
     // only wait for it here, and throw its error on the last line.
-    const saved = this.features?.close()
-    await Promise.allSettled([saved])
+    const saved = [this.features?.close(), waitForDelays(this.api)]
+    await Promise.allSettled(saved)
 
     this.parts.edges.close()
     this.channels.close(this.closedError)
@@ -364,8 +324,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     await this.#releaseIdentity(error)
 
-    this.listeners.emit('close', error)
-    await saved
+    application?.onClosed(error)
+    await Promise.all(saved)
   }
 
   /**

@@ -41,9 +41,9 @@ export function startDebugLog(client: WaypostClient, debug: true | ((line: strin
   ;(timer as { unref?: () => void }).unref?.()
 
   client.api.on('status', update)
-  client.api.on('close', (error) => {
+  client.api.signal.addEventListener('abort', () => {
     clearInterval(timer)
-    log(`client: closed${formatProblem(error)}`)
+    log(`client: closed${formatProblem(client.api.error)}`)
   })
   update()
 }

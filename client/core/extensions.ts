@@ -1,9 +1,9 @@
 // The points at which the core calls into optional features. The core declares a few things in its
-// public API that it does not implement itself, such as messages to offline peers and
-// `room.addMedia`. A feature supplies them with `extendCore()`.
+// public API that it does not implement itself, such as messages to offline peers.
+// A feature supplies them with `extendCore()`.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import type { Fields, Room, To } from './api.ts'
+import type { To } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { SignOutHooks } from './identity/open-identity.ts'
 import type { MessageRouter } from './message-router.ts'
@@ -16,10 +16,6 @@ export interface Extensions
     MetricsHooks,
     DirectExtensions,
     SignOutHooks {
-  /** Implements `room.addMedia`, including the checks of its arguments. */
-  addMedia?(room: Room<Fields>, ...args: Parameters<Room['addMedia']>): () => void
-  /** Called shortly after the application has added a listener to a room. */
-  onListener?(): void
   /** Called when the application has blocked or unblocked a peer. */
   onBlockChange?(): void
   /** Called when a client, perhaps this one, has connected to an open document at the edge. */

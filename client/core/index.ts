@@ -10,21 +10,23 @@ export type {
   ChannelEvents,
   ChannelOptions,
   Closable,
-  ConnectOptions,
+  ClientOptions,
   Contact,
-  Feature,
   Handle,
   HandleEvents,
   IdentitySecret,
-  MediaBlockedReason,
-  JoinArguments,
+  HandleOptions,
+  HandleState,
   On,
   Peer,
   PeerId,
   PresenceEvents,
   PresenceScope,
+  ReadyRoom,
+  ReadyWaypost,
   Receipt,
   Room,
+  RoomArguments,
   RoomPeer,
   RoomSelf,
   Schema,
@@ -44,6 +46,7 @@ export type {
 } from '../../protocol/core/base/declarations.ts'
 
 // A feature's host, and the types that it takes and returns.
+export { enableFeature } from './client-handle.ts'
 export { getFeatureHost } from './host/feature-registry.ts'
 export type { FeatureHost } from './host/feature-host.ts'
 export type { FeatureStatus } from './base/status-report.ts'
@@ -85,9 +88,9 @@ export { type Alarm, nowMs, setAlarm, wallClockMs } from './base/clock.ts'
 export { MachineRunner, oncePerMicrotask } from './base/machine-runner.ts'
 
 // Helpers for building a public API that behaves like the core's.
-export { openHandle } from './host/open-handle.ts'
+export { openHandle, shareResource } from './host/open-handle.ts'
 export type { Resource } from './host/resource.ts'
-export { OpenHandle } from './base/handles.ts'
+export { OpenHandle, whenReady } from './base/handles.ts'
 export { Listeners, logToConsole } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions } from './base/options.ts'
 export { within } from './base/within.ts'

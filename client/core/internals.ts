@@ -24,9 +24,11 @@ export type { RoomLink } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
 export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage } from './host/early-storage.ts'
-export { delayClientUntil } from './host/delay-client.ts'
+export { delayClientUntil, getClientHandle } from './client-handle.ts'
 export { mergePresence } from './base/presence.ts'
-export { delayClose, SharedResource } from './base/handles.ts'
+export { delayClose, getOpenHandle, SharedResource } from './base/handles.ts'
+export { keepTrying } from './base/keep-trying.ts'
+export { getOpenRoom } from './room/open-room.ts'
 export { withDownloadTimeout } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.

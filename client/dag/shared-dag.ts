@@ -97,7 +97,7 @@ export class SharedDag {
       validate: (vertex) => rules.validate(vertex),
       apply: (vertex, data) => rules.apply(vertex, data),
       hasBacklog: () => this.#messenger.hasBacklog(),
-      isOpening: () => resource.state === 'connecting',
+      isOpening: () => resource.state === 'loading',
       // Of a member's tabs, only the one that signs its votes proposes. Nobody does while the
       // agreement has halted, which it reports as `too-few-peers`.
       mayPropose: () => agreement.isVotingTab() && resource.error?.code !== 'too-few-peers',

@@ -86,7 +86,7 @@ export class TopologyReporter {
     // lost the edge, it may well still be there for the others.
     if (endpoints.length === 0) {
       const isAbsent =
-        this.#dag.state === 'connected' && !this.#host.peers.isBlocked(peer as PeerId)
+        this.#dag.state === 'online' && !this.#host.peers.isBlocked(peer as PeerId)
       return { kind: isAbsent ? 'absent' : 'unreachable' }
     }
 

@@ -11,26 +11,16 @@ import type {
   CallOptions,
   DeclaredPresence,
   Handle,
+  HandleEvents,
+  HandleOptions,
   On,
   PresenceEvents,
   PresenceScope,
   Room,
 } from '../core/index.ts'
 
-/**
- * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening
- * the document. The call waits for the edge only the first time that this device opens a URL, or a
- * room's document without a password.
- */
-export interface DocumentOptions<Presence extends object = DeclaredPresence> extends CallOptions {
-  /**
-   * Lets everyone who knows the name and the password read and write. Generate the password with
-   * `crypto.randomUUID()`, because the edge can test guesses offline. A document without a password
-   * is private until you invite others.
-   */
-  readonly password?: string
-  /** Your initial presence, which the others see as `peer.presence`. */
-  readonly presence?: Partial<NoInfer<Presence>>
+/** The options of `openDocument()`. */
+export interface DocumentOptions extends HandleOptions {
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
   /**
@@ -53,40 +43,74 @@ export interface DocumentOptions<Presence extends object = DeclaredPresence> ext
   readonly listed?: boolean
 }
 
-/**
- * A room whose document you open. Any room will do. The first member of the union exists only so
- * that TypeScript infers the document's `Presence` from the room's.
- */
-export type DocumentRoom<Presence extends object = DeclaredPresence> =
-  | Pick<Room<Presence>, 'name' | 'state' | 'presence'>
-  | Pick<Room, 'name' | 'state'>
+/** The options of `openPrivateDocument()`. */
+export interface PrivateDocumentOptions<Presence extends object = DeclaredPresence>
+  extends DocumentOptions {
+  /** Your initial presence, which the others see as `peer.presence`. */
+  readonly presence?: Partial<NoInfer<Presence>>
+}
+
+/** A document after `await document.ready`, when its id and its URL are known. */
+export type ReadyDocument<Document extends SharedDocument = SharedDocument> = Document & {
+  readonly [Field in keyof Document & ('id' | 'url')]: string
+}
 
 /**
- * An open document, as returned by `openDocument()`. Edit its content through `doc`. If it cannot
- * sync or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
- * Its `state` is `connected` once it has received everything that the edge has stored.
- *
- * `peers` lists the clients that have the document open. Only members can see their presence. Every
- * presence field is optional, because a peer can open the document without a presence. For another
- * type than your declared `Presence`, call `openDocument<Caret>(…)`.
+ * A room's document, as returned by `openDocument()`. Its peers and their presence are the room's.
+ * Once it has its content, it is `online` whenever the room is and it has caught up.
  */
-export interface SharedDocument<Presence extends object = DeclaredPresence>
-  extends Handle,
+export interface RoomDocument<Presence extends object = DeclaredPresence> extends SharedDocument {
+  readonly room: Room<Presence>
+  readonly ready: Promise<ReadyDocument<RoomDocument<Presence>>>
+}
+
+/**
+ * A document with a list of members, as returned by `openPrivateDocument()`. It is in no room, so it
+ * has `peers` of its own: the clients that have it open. Only members can see their presence. Every
+ * presence field is optional, because a peer can open the document without a presence.
+ */
+export interface PrivateDocument<Presence extends object = DeclaredPresence>
+  extends SharedDocument,
     Omit<PresenceScope<Partial<Presence>>, 'on'> {
+  readonly ready: Promise<ReadyDocument<PrivateDocument<Presence>>>
   /**
-   * Identifies the document for all members. Tokens and the `authorize` hook name documents by this
-   * id.
+   * A URL that opens this document for existing members. It does not grant access to anyone else.
+   * It is set once the document is ready.
    */
-  readonly id: string
+  readonly url: string | undefined
+  readonly members: DocumentMembers
+  /** Adds a listener, and returns a function that removes it. */
+  readonly on: On<PrivateDocumentEvents<Presence>>
+}
+
+/**
+ * What all open documents have in common. Edit the content through `doc`. If a document cannot sync
+ * or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
+ *
+ * Its `state` is `loading` until it has its content, and `online` while it has received everything
+ * that the edge has stored.
+ */
+export interface SharedDocument extends Handle {
+  /**
+   * Resolves once `doc` has its content: from this device if that has synced or edited the document
+   * before, and otherwise from the edge. Until then, an empty `doc` does not mean that the document
+   * is empty, so do not write defaults into it.
+   *
+   * @example
+   * await notes.ready
+   * if (notes.doc.getText('body').length === 0) console.log('Nothing here yet')
+   */
+  readonly ready: Promise<ReadyDocument>
+  /**
+   * Identifies the document for all members. Tokens and the `authorize` hook name private documents
+   * by this id. It is set once the document is ready.
+   */
+  readonly id: string | undefined
   /** The content, as an ordinary `Y.Doc` that works with any Yjs editor binding. */
   readonly doc: Doc
   /**
-   * A URL that opens this document for existing members. It does not grant access to anyone else.
-   */
-  readonly url: string
-  /**
-   * This client's role, or undefined once it has left, been removed or been refused by the room, or
-   * the document has been deleted.
+   * This client's role. It is undefined while the document is loading, once the client has left,
+   * been removed or been refused by the room, and once the document has been deleted.
    */
   readonly role: Role | undefined
   /**
@@ -94,7 +118,6 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * people's edits count only if yours may depend on them. `device` requires a persistent identity.
    */
   readonly saved: 'memory' | 'device' | 'edge'
-  readonly members: DocumentMembers
   /**
    * Loads and saves. It resolves once `doc` has everything that the edge had stored at the time of
    * the call, and the edge has stored all earlier edits and attached files. Documents sync by
@@ -155,8 +178,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
   close(): Promise<void>
   /**
    * Deletes the document for all members, at the edge and on their devices, and closes its handles
-   * with the error `deleted`. Only admins can do this, so a password-protected document cannot be
-   * deleted. An admin can undo it for a week with `undeleteDocument()`. After that, the edge erases
+   * with the error `deleted`. Only admins can do this, so only your server can delete a
+   * room's document. An admin can undo it for a week with `undeleteDocument()`. After that, the edge erases
    * the content, and the document's name cannot be used again.
    *
    * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing,
@@ -203,7 +226,7 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * @example
    * notes.on('status', ({ saved }) => console.log(saved === 'edge' ? 'Saved' : 'Saving …'))
    */
-  readonly on: On<DocumentEvents<Presence>>
+  readonly on: On<DocumentEvents>
 }
 
 /** An earlier version of a shared document, as returned by `versionAt()`. */
@@ -214,14 +237,19 @@ export interface DocumentVersion {
   readonly savedAt: Date
 }
 
-/** The events of a shared document. */
-export interface DocumentEvents<Presence extends object = DeclaredPresence>
-  extends PresenceEvents<Partial<Presence>> {
+/** The events of every document. */
+export interface DocumentEvents extends HandleEvents {
   /**
    * `role`, `saved` or `error` changed. A document that has closed because the user lost access
    * still saves edits on the device, so it emits this event until you call `close()`.
    */
-  status(document: SharedDocument<Presence>): void
+  status(document: SharedDocument): void
+}
+
+/** The events of a private document. */
+export interface PrivateDocumentEvents<Presence extends object = DeclaredPresence>
+  extends DocumentEvents,
+    PresenceEvents<Partial<Presence>> {
   /** The list of members changed. */
   members(members: DocumentMember[]): void
 }
@@ -241,8 +269,7 @@ export interface DocumentMember {
 }
 
 /**
- * Manages who can access a document. Changes require a connection to the edge. A room's document
- * and a password-protected document have no member list.
+ * Manages who can access a private document. Changes require a connection to the edge.
  */
 export interface DocumentMembers {
   /**
@@ -298,14 +325,14 @@ export type ListListener = (documents: ListedDocument[], error?: WaypostError) =
  */
 export interface ListedDocument {
   readonly id: string
-  /** The URL to pass to `openDocument`. */
+  /** The URL to pass to `openPrivateDocument`, unless `room` is set. */
   readonly url: string
   /**
    * The name that its creator gave it, if known. Documents of different users can have the same
    * name, so open them by `url`.
    */
   readonly name: string | undefined
-  /** Set if this is a room's document, which is not the private document of the same name. */
+  /** Set if this is a room's document. Open it with `openDocument(waypost.room(room))`. */
   readonly room?: string
   /** The id of the user who added this identity with `members.add`. */
   readonly sharedBy: string | undefined

@@ -1,12 +1,15 @@
-// The adapter between presence and the Yjs `Awareness` that editors expect.
+// Gives editors the Yjs `Awareness` that they need for their cursors.
 //
-// An editor's state is one field of the presence, so it needs no messages or access rules of its
-// own. The field holds JSON text, because that is how y-protocols copies a state.
+// An editor's state can be far larger than a room's presence, and refers to the document's content.
+// So it travels as one field of the document's encrypted presence (presence.ts), and needs no
+// messages or access rules of its own. It is JSON text, because y-protocols copies a state that way.
 
 import { Awareness } from 'y-protocols/awareness'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { type Fields, oncePer, type Peer } from '../core/index.ts'
 import type { SharedDocument } from './api.ts'
+import { getApplicationDocument } from './document-api.ts'
+import type { DocumentPresence } from './presence.ts'
 
 const FIELD = '__yjs'
 
@@ -22,20 +25,21 @@ type Change = 'added' | 'updated' | 'removed'
 const adapterFor = oncePer((document: SharedDocument) => new AwarenessAdapter(document))
 
 /**
- * Returns the document's presence as the Yjs `Awareness` that an editor's binding needs for its
- * cursors. The editor's state is kept in the presence field `__yjs`, apart from your own fields.
+ * Returns the Yjs `Awareness` that an editor's binding needs for its cursors. It reaches everyone who
+ * has the document open, and each state may have up to 60 KiB.
  *
  * @example
  * const awareness = getAwareness(notes)
  * awareness.setLocalStateField('user', { name: 'Ada', color: '#6741d9' })
  */
-export function getAwareness(document: SharedDocument<object>): Awareness {
-  return adapterFor(document as SharedDocument).awareness
+export function getAwareness(document: SharedDocument): Awareness {
+  return adapterFor(document).awareness
 }
 
 class AwarenessAdapter {
   readonly awareness: Awareness
-  readonly #document: SharedDocument
+  readonly #presence: DocumentPresence
+  readonly #closed: AbortSignal
   /** The peers that have an editor's state, with its text. */
   readonly #shownPeers = new Map<string, { readonly clientId: number; readonly text: unknown }>()
   #nextClientId = FIRST_CLIENT_ID
@@ -46,22 +50,25 @@ class AwarenessAdapter {
   #ownStateText: unknown
 
   constructor(document: SharedDocument) {
-    this.#document = document
+    const { presence } = getApplicationDocument(document, 'getAwareness')
+    const { signal } = document
+    this.#presence = presence
+    this.#closed = signal
     this.awareness = new Awareness(document.doc)
 
     // Presence knows when a peer has gone, so states need not be renewed or time out.
     clearInterval(this.awareness._checkInterval)
 
     this.#readOwnState()
-    for (const peer of document.peers) {
+    for (const peer of signal.aborted ? [] : presence.peers) {
       this.#show(peer)
     }
 
-    document.on('join', (peer) => this.#show(peer))
-    document.on('update', (peer) => this.#show(peer))
-    document.on('leave', (peer) => this.#hide(toKey(peer)))
-    document.on('presence', () => this.#readOwnState())
-    document.signal.addEventListener('abort', () => this.#hideAll())
+    presence.events.add('join', (peer) => this.#show(peer), { signal })
+    presence.events.add('update', (peer) => this.#show(peer), { signal })
+    presence.events.add('leave', (peer) => this.#hide(toKey(peer)), { signal })
+    presence.events.add('presence', () => this.#readOwnState(), { signal })
+    signal.addEventListener('abort', () => this.#hideAll())
 
     this.awareness.on('update', (_changes: unknown, origin: unknown) => {
       if (origin === 'local') {
@@ -74,10 +81,10 @@ class AwarenessAdapter {
     const text = JSON.stringify(this.awareness.getLocalState())
 
     // An editor clears its cursor when it is removed, which may be after the document has closed.
-    if (text !== this.#ownStateText && !this.#document.signal.aborted) {
+    if (text !== this.#ownStateText && !this.#closed.aborted) {
       this.#ownStateText = text
       const changes: Fields = { [FIELD]: text }
-      this.#document.updatePresence(changes)
+      this.#presence.update(changes)
     }
   }
 
@@ -86,7 +93,7 @@ class AwarenessAdapter {
    * one presence, so another handle's editor may have changed it.
    */
   #readOwnState(): void {
-    const text = (this.#document.presence as Fields)[FIELD]
+    const text = (this.#presence.ownPresence as Fields)[FIELD]
     if (text !== this.#ownStateText) {
       this.#ownStateText = text
       this.awareness.setLocalState(parseState(text) ?? null)

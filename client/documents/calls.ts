@@ -1,5 +1,5 @@
-// Implements the public functions of `waypost/documents`. index.ts documents them, and loads this
-// file on demand, because it imports the client's core and index.ts must not.
+// Implements the functions of `waypost/documents` that need a client that is ready. index.ts
+// documents them, and loads this file on demand, so that it does not delay a stored copy.
 //
 // Most calls begin with `forgetRefusal()`. The client does not contact an edge that has refused it,
 // but the user may have signed in since.
@@ -9,109 +9,29 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import {
   type CallOptions,
   checkOptions,
-  type FeatureHost,
-  getApplicationRoom,
   getFeatureHost,
   loadCode,
-  type Room,
   type Waypost,
   within,
 } from '../core/index.ts'
-import { getEdges, hasFeature, isServer, missingFeatureError } from '../core/internals.ts'
+import { getEdges } from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
-import type { FoundDocument } from './access-types.ts'
-import type {
-  DocumentOptions,
-  ListedDocument,
-  ListListener,
-  ListOptions,
-  SharedDocument,
-} from './api.ts'
-import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
+import type { ListedDocument, ListListener, ListOptions } from './api.ts'
+import { parseTarget } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { parseUrl } from './document-url.ts'
 import { findAccess } from './find-access.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { openFound } from './opening.ts'
-import { saveShortcut } from './shortcuts.ts'
 import { FOLDERS, MARK } from './storage-keys.ts'
 import type { OpenedDocument } from './sync-engine.ts'
+
+export { applyLaterCall, findDocument, startSyncing } from './start-syncing.ts'
 
 /** How long `listDocuments` waits for changes to the list from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
 
 const loadList = () => loadCode(() => import('./document-list.ts'))
-
-/** If `joinedRoom` is passed, the document closes together with that room. */
-export async function openDocument(
-  waypost: Waypost,
-  document: unknown,
-  options: DocumentOptions,
-  joinedRoom?: Room,
-): Promise<SharedDocument> {
-  const { handle } = await openWithEngine(waypost, document, options, joinedRoom)
-  return handle
-}
-
-/** Also returns the *engine*, the parts of the client that carry out the handle's calls. */
-export async function openWithEngine(
-  waypost: Waypost,
-  document: unknown,
-  options: DocumentOptions,
-  joinedRoom?: Room,
-): Promise<OpenedDocument> {
-  const target = parseTarget(document)
-  const settings = checkSettings(options, target.url)
-  const { password } = settings
-  const host = getFeatureHost(waypost, 'documents')
-  getEdges(host).forgetRefusal()
-
-  const lookup = findAccess(host, target, password).then((found) => {
-    rememberLookup(host, target, found, { hasPassword: password !== undefined })
-    return found
-  })
-
-  return openFound(host, lookup, settings, joinedRoom)
-}
-
-/**
- * Stores which document id these arguments have led to. The next page load can then show the
- * document before its client has started.
- */
-function rememberLookup(
-  host: FeatureHost,
-  target: DocumentTarget,
-  { access, origin }: FoundDocument,
-  { hasPassword }: { hasPassword: boolean },
-): void {
-  if (!host.self.isPersistent || isServer()) {
-    return
-  }
-
-  // The password itself must not be stored, so the seed that it has yielded stands in for it.
-  const seed = hasPassword ? origin.seed : undefined
-  const store = { storage: host.storage, suite: host.suite, identityId: host.self.id }
-
-  saveShortcut(store, { ...target, seed }, toBase64url(access.id)).catch(
-    host.report.failure("storing a document's shortcut"),
-  )
-}
-
-export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
-  if (typeof options !== 'object' || 'password' in options) {
-    throw new TypeError(
-      'openDocument: a room has one document, which takes no name. Pass its password to `join()`',
-    )
-  }
-
-  // A closed room has forgotten its password, so we would open another document.
-  const { waypost, name, password } = getApplicationRoom(room, 'openDocument')
-  room.signal.throwIfAborted()
-
-  const roomOptions = password === undefined ? options : { ...options, password }
-  return openDocument(waypost, { room: name }, roomOptions, room)
-}
 
 export async function listDocuments(
   waypost: Waypost,
@@ -170,41 +90,29 @@ export async function undeleteDocument(
 ): Promise<void> {
   checkOptions('undeleteDocument', options, ['timeoutMs', 'signal'])
 
-  if (typeof nameOrUrl !== 'string' || nameOrUrl === '') {
-    throw new TypeError('undeleteDocument: expected a name or a URL, as a non-empty string')
-  }
-
+  const target = parseTarget('undeleteDocument', nameOrUrl)
   const host = getFeatureHost(waypost, 'documents')
   getEdges(host).forgetRefusal()
 
   await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
     const { undelete } = await loadCode(() => import('./undelete.ts'))
-    const found = await findAccess(host, parseTarget(nameOrUrl))
+    const found = await findAccess(host, target)
     await undelete(OpenDocuments.of(host), found, { ...options, signal })
   })
 }
 
-export async function openMailHistory<Content, Input>(
-  waypost: Waypost,
+export async function startMailHistory<Content, Input>(
+  opened: OpenedDocument,
   name: string,
-  options: MailHistoryOptions<Content>,
+  { schema }: MailHistoryOptions<Content>,
 ): Promise<MailHistory<Content, Input>> {
-  checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-
-  const host = getFeatureHost(waypost, 'documents')
-  if (!hasFeature(host, 'mail')) {
-    throw missingFeatureError('openMailHistory', 'mail')
-  }
-
-  const { schema, ...callOptions } = options
-  const channel = waypost.channel<unknown>(name, schema && { schema })
+  const { host } = opened.engine.registry
+  const channel = host.waypost.channel<unknown>(name, schema && { schema })
   const { DocumentHistory } = await loadCode(() => import('./history/document-history.ts'))
-  const settings = { ...callOptions, listed: false }
-  const opened = await openWithEngine(waypost, `waypost/mail-history/${name}`, settings)
 
   // With this mark, `signOut()` describes unsent edits as conversations rather than as a document.
   host.storage
-    .commit(new Map([[FOLDERS.history + opened.handle.id, MARK]]))
+    .commit(new Map([[FOLDERS.history + opened.engine.document.id, MARK]]))
     .catch(host.report.failure('marking a mail history'))
 
   return new DocumentHistory<Content>(host, opened, { name, channel, schema })

@@ -1,18 +1,17 @@
 // Derives a document's *access*, which is its id together with the keys that open it.
 //
 // A member derives its keys for each document from its identity and the document's id. The users of
-// a password-protected document instead all derive the same keys from the password.
+// a room with a password instead all derive the same keys from the password.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/derive-key.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { type MemberKeys, memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
-import type { PasswordScope } from '../../protocol/documents/crypto/password.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentUrl } from './document-url.ts'
-import { loadOrDeriveSeed, saveSeed } from './password-seeds.ts'
+import { loadOrDeriveSeed, type RoomPassword, saveSeed } from './password-seeds.ts'
 
 /**
  * Derives the access to a document that this identity creates. The label, such as `name notes`,
@@ -91,14 +90,13 @@ export async function derivePasswordAccess(
 /** Stretches a password into a secret. That is slow on purpose, so the result is cached. */
 export async function derivePasswordSeed(
   { waypost, storage, suite, self, report }: FeatureHost,
-  scope: PasswordScope,
-  password: string,
+  roomPassword: RoomPassword,
 ): Promise<Uint8Array> {
   const store = { storage, suite, network: self.network }
-  const seed = await loadOrDeriveSeed(waypost, store, { scope, password })
+  const seed = await loadOrDeriveSeed(waypost, store, roomPassword)
 
   // This does nothing if the seed is stored already, or must not be stored.
-  saveSeed(store, { scope, password }, seed).catch(report.failure('caching the key of a password'))
+  saveSeed(store, roomPassword, seed).catch(report.failure('caching the key of a password'))
 
   return seed
 }

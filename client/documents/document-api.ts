@@ -1,35 +1,41 @@
-// Builds the methods and properties of the object that `openDocument()` returns.
+// Builds the *handles* that `openDocument()` and `openPrivateDocument()` return. Each call gets its
+// own, and all handles on a document share one `ApplicationDocument`.
 //
-// The application can get that object before the client has started (early-handle.ts). It can edit
-// the Y.Doc (`doc`) at once, but calls that need the network wait for the *engine*. That consists
-// of `document`, which keeps the Y.Doc in sync, and `registry`, which tracks all open documents.
-// The object's *lifetime* holds its listeners, and has the signal that aborts when it closes.
+// The application can edit the Y.Doc at once, but calls that need the network wait for the
+// *engine*. That consists of `document`, which keeps the Y.Doc in sync, and `registry`, which tracks
+// all open documents. A handle's *lifetime* holds its listeners, and gives it its `state`, `error`,
+// `signal` and `on`.
 
-import type { Doc } from 'yjs'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type CallOptions, type Handle, type OpenHandle, within } from '../core/index.ts'
-import type { DocumentEvents, DocumentMembers, Role, SharedDocument } from './api.ts'
-import { type DocumentPresence, PRESENCE_EVENTS } from './presence.ts'
+import {
+  type CallOptions,
+  type Handle,
+  OpenHandle,
+  oncePer,
+  type Room,
+  shareResource,
+  type Waypost,
+  within,
+} from '../core/index.ts'
+import { delayClose, getOpenHandle, getOpenRoom } from '../core/internals.ts'
+import type {
+  PrivateDocumentEvents,
+  DocumentMembers,
+  DocumentOptions,
+  PrivateDocument,
+  PrivateDocumentOptions,
+  RoomDocument,
+  SharedDocument,
+} from './api.ts'
+import { ApplicationDocument } from './application-document.ts'
+import { checkSettings, type DocumentSettings, type DocumentTarget, parseTarget } from './arguments.ts'
+import { loadCalls } from './load.ts'
+import { PRESENCE_EVENTS } from './presence.ts'
+import { reportUncaught } from './problems.ts'
 import type { SyncEngine } from './sync-engine.ts'
 
-export const DOCUMENT_EVENTS = ['status', 'members', ...PRESENCE_EVENTS] as const
-
-/** The lifetime adds the rest, such as `state`, `on` and `close`. */
-export type DocumentApi = Omit<SharedDocument, keyof Handle>
-
-/** What the object shows, and where its calls go. */
-export interface DocumentSource {
-  readonly id: string
-  readonly doc: Doc
-  readonly url: string
-  readonly role: Role | undefined
-  readonly saved: 'memory' | 'device' | 'edge'
-  readonly presence: DocumentPresence
-  /** This is a promise until the client has started and opened the document. */
-  readonly engine: SyncEngine | Promise<SyncEngine>
-}
-
-type Lifetime = OpenHandle<DocumentEvents>
+type Lifetime = OpenHandle<PrivateDocumentEvents>
 
 /** Runs the call named `what` as soon as there is an engine, and passes the options on to it. */
 type RunCall = <Options extends CallOptions, Result>(
@@ -40,32 +46,86 @@ type RunCall = <Options extends CallOptions, Result>(
 
 const NO_PEERS = [] as const
 
-export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): DocumentApi {
-  const { id, doc, url, presence } = source
-  const run = createCallRunner(source, lifetime)
+const documentsByHandle = new WeakMap<object, ApplicationDocument>()
 
-  // Most calls are also aborted when the document is closed. `guard` adds that to their `signal`.
-  const runAbortable: RunCall = async (what, options, call) => {
-    try {
-      return await lifetime.guard(what, options, (abortable) => run(what, abortable, call))
-    } catch (error) {
-      // If closing the document has ended the call, report why the document has closed.
-      const hasFoundClosed = lifetime.signal.aborted && (error as WaypostError)?.code === 'closed'
-      throw hasFoundClosed ? lifetime.signal.reason : error
-    }
+/** A client's private documents, with the key of each, so that a URL finds one that is open. */
+const getPrivateKeys = oncePer((_: Waypost) => new Map<ApplicationDocument, string>())
+
+/** Returns what is behind a handle that the application has passed to the function `caller`. */
+export function getApplicationDocument(handle: object, caller: string): ApplicationDocument {
+  const document = documentsByHandle.get(handle)
+  if (document === undefined) {
+    throw new TypeError(`${caller}: the first argument must be a document, from openDocument()`)
   }
 
-  forwardPresenceEvents(presence, lifetime)
+  return document
+}
 
-  return {
-    id,
-    doc,
-    url,
-    get role() {
-      return source.role
-    },
-    get saved() {
-      return source.saved
+export function createRoomDocument(room: Room, options: DocumentOptions): RoomDocument {
+  const { waypost, name, password } = getOpenRoom(room, 'openDocument')
+  const settings = checkSettings('openDocument', options)
+  const target = { room: name, password }
+
+  const { source, lifetime } = addHandle(waypost, JSON.stringify(target), target, settings)
+  const released = new AbortController()
+  const handle = exposeHandle(source, lifetime, options, { room }, () => released.abort())
+
+  getOpenHandle(room, 'openDocument').follow(released.signal, ({ state, error }) => {
+    if (state !== 'closed') {
+      source.setRoomOffline(state !== 'online')
+    } else if (error !== undefined && lifetime.resource.isReady) {
+      // An editor may still be attached, so the document keeps saving until it is closed.
+      lifetime.setState('closed', error)
+    } else {
+      delayClose(room, closeWithRoom(source, lifetime, error))
+    }
+  })
+
+  return handle
+}
+
+/** An engine remembers lost edits for `waypost.close()`, but without one we must report them. */
+async function closeWithRoom(source: ApplicationDocument, lifetime: Lifetime, error?: WaypostError) {
+  await lifetime.close(error)
+
+  const loss = source.engine === undefined ? source.takeLoss() : undefined
+  if (loss !== undefined) {
+    reportUncaught(loss)
+  }
+}
+
+export function createPrivateDocument(
+  waypost: Waypost,
+  nameOrUrl: string,
+  options: PrivateDocumentOptions,
+): PrivateDocument {
+  const target = parseTarget('openPrivateDocument', nameOrUrl)
+  const settings = checkSettings('openPrivateDocument', options, target.url)
+
+  const keys = getPrivateKeys(waypost)
+  const id = target.url && toBase64url(target.url.id)
+  const sameDocument = [...keys].find(([open]) => id !== undefined && open.engine && open.id === id)
+  const key = sameDocument?.[1] ?? JSON.stringify(target)
+
+  const { source, lifetime } = addHandle(waypost, key, target, settings)
+  if (!keys.has(source) && !lifetime.signal.aborted) {
+    keys.set(source, key)
+    lifetime.resource.closed.addEventListener('abort', () => keys.delete(source))
+  }
+
+  const { presence } = source
+  for (const event of PRESENCE_EVENTS) {
+    const forward = (value: never) => lifetime.listeners.emit(event, value)
+    lifetime.addCleanup(presence.events.add(event, forward as () => void))
+  }
+
+  if (options.presence !== undefined) {
+    presence.update(options.presence)
+  }
+
+  return exposeHandle(source, lifetime, options, {
+    get url() {
+      return source.url
     },
     get peers() {
       return lifetime.signal.aborted ? NO_PEERS : presence.peers
@@ -76,11 +136,91 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
     get presence() {
       return presence.ownPresence
     },
-    updatePresence(changes) {
+    updatePresence(changes: Parameters<PrivateDocument['updatePresence']>[0]) {
       lifetime.signal.throwIfAborted()
       presence.update(changes)
     },
-    members: createMemberCalls(source, runAbortable),
+    members: createMemberCalls(source, createAbortableRunner(source, lifetime)),
+  })
+}
+
+function addHandle(waypost: Waypost, key: string, target: DocumentTarget, settings: DocumentSettings) {
+  const { resource, instance: source } = shareResource<PrivateDocumentEvents, ApplicationDocument>(waypost, {
+    title: 'the document',
+    key: `documents ${key}`,
+    events: target.room === undefined ? ['status', 'members', ...PRESENCE_EVENTS] : ['status'],
+
+    // A later call fails if it passes other values for these options than the first.
+    settings: { version: settings.schema, doc: settings.options.doc },
+    create: (created, predecessor) =>
+      new ApplicationDocument(waypost, target, settings, created, predecessor),
+  })
+
+  const isLaterCall = resource.handles.size > 0
+  const lifetime = new OpenHandle(resource)
+
+  if (isLaterCall && (settings.initial || target.url?.invitationSeed)) {
+    Promise.all([source.whenAdmitted, loadCalls()])
+      .then(([engine, { applyLaterCall }]) => applyLaterCall(engine, target, settings))
+      .catch((error) => lifetime.close(error))
+  }
+
+  return { source, lifetime }
+}
+
+/** Adds what all documents have to the members of one kind. */
+function exposeHandle<Members extends object>(
+  source: ApplicationDocument,
+  lifetime: Lifetime,
+  limits: DocumentOptions,
+  members: Members,
+  onClose?: () => void,
+) {
+  // A document that has only stopped syncing still saves edits, so `saved` goes on changing.
+  const stopReportingStatus = source.events.add('status', () => {
+    if (lifetime.resource.handles.has(lifetime) && !lifetime.resource.closed.aborted) {
+      lifetime.listeners.emit('status', handle)
+    }
+  })
+
+  // Only the application's own call rejects if edits were lost. When we close the lifetime by
+  // ourselves, nobody could catch that error, so `waypost.close()` reports the loss later.
+  const close = async (error?: WaypostError) => {
+    onClose?.()
+    stopReportingStatus()
+    await lifetime.close(error)
+
+    const loss = source.takeLoss()
+    if (loss !== undefined) {
+      throw loss
+    }
+  }
+
+  const common = createCommonApi(source, lifetime)
+  const api = Object.defineProperties(members, Object.getOwnPropertyDescriptors(common))
+  const handle = lifetime.expose(api as Members & typeof common, limits, close)
+  documentsByHandle.set(handle, source)
+
+  return handle
+}
+
+function createCommonApi(
+  source: ApplicationDocument,
+  lifetime: Lifetime,
+): Omit<SharedDocument, keyof Handle> {
+  const runAbortable = createAbortableRunner(source, lifetime)
+
+  return {
+    doc: source.doc,
+    get id() {
+      return source.id
+    },
+    get role() {
+      return source.role
+    },
+    get saved() {
+      return source.saved
+    },
     versionAt: (date, options) =>
       runAbortable('versionAt', options, ({ document }, abortableOptions) =>
         document.versionAt(date, abortableOptions),
@@ -97,42 +237,43 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
       runAbortable('detach', options, ({ document }, abortableOptions) =>
         document.files.detach(attachment, abortableOptions),
       ),
-    ...createCallsThatSurviveClosing(run, lifetime),
+    ...createCallsThatSurviveClosing(createCallRunner(source, lifetime), lifetime),
   }
 }
 
-function createCallRunner(source: DocumentSource, lifetime: Lifetime): RunCall {
+function createCallRunner(source: ApplicationDocument, lifetime: Lifetime): RunCall {
   return async (what, options, call) => {
-    const { engine } = source
-    if (!(engine instanceof Promise)) {
-      return call(engine, options)
+    if (source.engine !== undefined) {
+      return call(source.engine, options)
     }
 
     // The wait for the engine and the call itself each get the full `timeoutMs`.
-    const limits = {
-      timeoutMs: options?.timeoutMs,
-      signal: options?.signal,
-      closed: lifetime.signal,
+    const { timeoutMs, signal } = options ?? {}
+    lifetime.resource.client?.start()
+
+    const limits = { timeoutMs, signal, closed: lifetime.signal }
+    return call(await within(what, limits, () => source.whenAdmitted), options)
+  }
+}
+
+/** Most calls are also aborted when the document is closed. `guard` adds that to their `signal`. */
+function createAbortableRunner(source: ApplicationDocument, lifetime: Lifetime): RunCall {
+  const run = createCallRunner(source, lifetime)
+
+  return async (what, options, call) => {
+    try {
+      return await lifetime.guard(what, options, (abortable) => run(what, abortable, call))
+    } catch (error) {
+      // If closing the document has ended the call, report why the document has closed.
+      const hasFoundClosed = lifetime.signal.aborted && (error as WaypostError)?.code === 'closed'
+      throw hasFoundClosed ? lifetime.signal.reason : error
     }
-    const startedEngine = await within(what, limits, () => engine)
-    return call(startedEngine, options)
   }
 }
 
-function forwardPresenceEvents({ events }: DocumentPresence, lifetime: Lifetime): void {
-  for (const event of ['join', 'leave', 'update'] as const) {
-    lifetime.addCleanup(events.add(event, (peer) => lifetime.listeners.emit(event, peer)))
-  }
-
-  // This event carries our own presence rather than a peer, so its type does not fit the loop.
-  lifetime.addCleanup(
-    events.add('presence', (presence) => lifetime.listeners.emit('presence', presence)),
-  )
-}
-
-function createMemberCalls(source: DocumentSource, runAbortable: RunCall): DocumentMembers {
+function createMemberCalls(source: ApplicationDocument, runAbortable: RunCall): DocumentMembers {
   return {
-    list: () => (source.engine instanceof Promise ? [] : source.engine.document.members.list()),
+    list: () => source.engine?.document.members.list() ?? [],
     add: (who, role, options) =>
       runAbortable('add', options, ({ document }, abortableOptions) =>
         document.members.add(who, role, abortableOptions),
@@ -156,7 +297,7 @@ function createMemberCalls(source: DocumentSource, runAbortable: RunCall): Docum
 function createCallsThatSurviveClosing(
   run: RunCall,
   lifetime: Lifetime,
-): Pick<DocumentApi, 'sync' | 'delete' | 'discardUnsent'> {
+): Pick<SharedDocument, 'sync' | 'delete' | 'discardUnsent'> {
   return {
     sync: (options) =>
       run('sync', options, async ({ document }) => {

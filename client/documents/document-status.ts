@@ -6,7 +6,7 @@
 // - `syncError`: why would `sync()` fail?
 // - `lossError`: would closing the document lose edits?
 
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { Role } from './api.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
@@ -41,6 +41,21 @@ export abstract class DocumentStatus {
 
   get synced(): boolean {
     return this.#replica.logSync.isSynced
+  }
+
+  /** True if the Y.Doc has its content, from this device or because it has just caught up. */
+  get hasContent(): boolean {
+    return this.synced || this.#replica.storedCopy.hadContent
+  }
+
+  /** Why the latest attempt to connect has failed, if it has. */
+  get outageError(): WaypostError | undefined {
+    const cause = this.#replica.logSync.connectionError
+    if (cause === undefined || cause instanceof WaypostError) {
+      return cause
+    }
+
+    return new WaypostError('edge-unreachable', 'could not connect to the edge', { cause })
   }
 
   /** The most serious problem, if there are several. */

@@ -12,75 +12,36 @@ import type { DocumentAccess, FoundDocument } from './access-types.ts'
 import type { DocumentTarget } from './arguments.ts'
 import {
   deriveMemberAccess,
-  derivePasswordAccess,
   derivePasswordSeed,
   derivePrivateAccess,
 } from './document-access.ts'
-import type { DocumentUrl } from './document-url.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { FOLDERS, SUCCESSOR_MARKS } from './storage-keys.ts'
+import { SUCCESSOR_MARKS } from './storage-keys.ts'
 
-/** A target has a room, a URL or a name. A URL never comes with a password. */
+/** A target has a room, a URL or a name. Only a room can have a password. */
 export async function findAccess(
   host: FeatureHost,
-  { name = '', url, room }: DocumentTarget,
-  password?: string,
+  { name = '', url, room, password }: DocumentTarget,
 ): Promise<FoundDocument> {
-  // This device may still be erasing its copy of a deleted document, which could be this one.
-  await OpenDocuments.of(host).erasures.finished()
+  const documents = OpenDocuments.of(host)
 
-  if (room !== undefined) {
-    return findInRoom(host, room, { url, password })
-  }
+  // This device may still be erasing its copy of a deleted document, which could be this one.
+  await documents.erasures.finished()
 
   if (url !== undefined) {
-    return findByUrl(host, url)
+    // `invitedTo` is the name that the URL's author has given the document, or empty if it has none.
+    return { access: await deriveMemberAccess(host, url), origin: { invitedTo: url.name ?? '' } }
   }
 
-  if (password !== undefined) {
-    const seed = await derivePasswordSeed(host, name, password)
-    return { access: await derivePasswordAccess(host, seed), origin: { name, seed } }
+  if (room === undefined) {
+    return findPrivate(host, name)
   }
 
-  return findPrivate(host, name)
-}
-
-/** A room's document is opened by the room's name, perhaps with its password, or by its URL. */
-async function findInRoom(
-  host: FeatureHost,
-  room: string,
-  { url, password }: { url: DocumentUrl | undefined; password: string | undefined },
-): Promise<FoundDocument> {
-  let seed: Uint8Array | undefined
-  if (password !== undefined) {
-    seed = await derivePasswordSeed(host, { room }, password)
-  } else if (url !== undefined) {
-    seed = await readStoredPasswordSeed(host, url)
-  }
-
+  const seed = password === undefined ? undefined : await derivePasswordSeed(host, { room, password })
   const { findRoomAccess } = await loadCode(() => import('./room-document.ts'))
-  const documents = OpenDocuments.of(host)
-  const access = await findRoomAccess(documents, { name: room, password }, { id: url?.id, seed })
+  const access = await findRoomAccess(documents, { name: room, password }, { seed })
 
   return { access, origin: seed ? { room, seed } : { room } }
-}
-
-async function findByUrl(host: FeatureHost, url: DocumentUrl): Promise<FoundDocument> {
-  // `invitedTo` is the name that the URL's author has given the document, or empty if it has none.
-  const origin = { invitedTo: url.name ?? '' }
-
-  const seed = await readStoredPasswordSeed(host, url)
-  if (seed !== undefined) {
-    return { access: await derivePasswordAccess(host, seed), origin: { ...origin, seed } }
-  }
-
-  return { access: await deriveMemberAccess(host, url), origin }
-}
-
-/** Resolves to the seed if this device has opened the URL's document by its password before. */
-async function readStoredPasswordSeed(host: FeatureHost, url: DocumentUrl) {
-  const isInvitation = url.invitationSeed !== undefined
-  return isInvitation ? undefined : host.storage.get(FOLDERS.seed + toBase64url(url.id))
 }
 
 /** Finds the user's own document of this name. */

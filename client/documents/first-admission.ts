@@ -58,7 +58,7 @@ export async function waitForAdmission(
       : 'this user is not a member of the document'
 
     throw new WaypostError('not-allowed', message, {
-      hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
+      hint: 'Ask an admin to add or invite the user.',
     })
   }
 }

@@ -1,8 +1,7 @@
 // Knows the peers of a document that belongs to no room of the application. The clients that have
 // it open meet in a *hidden room* instead (member-room.ts).
 //
-// That room's name is derived from the document's key, so a peer in the room of a
-// password-protected document must know the password. An edge with logins also reports each peer's
+// That room's name is derived from the document's key. An edge with logins also reports each peer's
 // rights there.
 
 import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
@@ -36,17 +35,15 @@ export class HiddenRoomDirectory implements PeerDirectory {
   }
 
   findRights({ id, connectionId }: Endpoint): PeerRights | undefined {
-    const { host, replica } = this.#options
+    const { host } = this.#options
     const peer = this.#present.get(connectionId)
     if (peer?.id === id) {
       return { denied: peer.access?.denied ?? NOTHING_DENIED }
     }
 
-    // The peer is not in the room. If the document has a password, any message would let it test
-    // guesses. If the edge has logins, only the room could tell us its rights. In all other cases,
-    // the document's own list of members is the only protection that it needs.
-    const mustBeInRoom = replica.membership.hasPassword || host.edge.checksAccess
-    return mustBeInRoom ? undefined : { denied: NOTHING_DENIED }
+    // The peer is not in the room. If the edge has logins, only the room could tell us its rights.
+    // Otherwise, the document's own list of members is the only protection that it needs.
+    return host.edge.checksAccess ? undefined : { denied: NOTHING_DENIED }
   }
 
   describe(endpoint: Endpoint): Contact {

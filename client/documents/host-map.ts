@@ -54,13 +54,13 @@ type AnyValues = Record<string, unknown>
 export function hostMap<Values extends object = Record<string, unknown>>(
   document: Doc | Pick<SharedDocument, 'doc'>,
   name: string,
-  room: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
+  room: Pick<Room, 'name' | 'now' | 'host'>,
 ): HostMap<Values>
 /**
  * Without a room, the map is read-only. Use it before a match, or offline.
  *
  * @example
- * const winners = hostMap(await openDocument(waypost, { room: 'lobby' }), 'results').values()
+ * const winners = hostMap(openDocument(room), 'results').values()
  */
 export function hostMap<Values extends object = Record<string, unknown>>(
   document: Doc | Pick<SharedDocument, 'doc'>,
@@ -69,11 +69,11 @@ export function hostMap<Values extends object = Record<string, unknown>>(
 export function hostMap(
   document: Doc | Pick<SharedDocument, 'doc'>,
   name: string,
-  room?: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
+  room?: Pick<Room, 'name' | 'now' | 'host'>,
 ): HostMap<AnyValues> {
   const doc = checkViewArguments('hostMap', document, name)
   if (room !== undefined && typeof room?.now !== 'function') {
-    throw new TypeError('hostMap: the third argument must be the result of `await waypost.join()`')
+    throw new TypeError('hostMap: the third argument must be a room, from waypost.room()')
   }
 
   const writes = doc.getArray<unknown>(name)
@@ -90,8 +90,8 @@ export function hostMap(
       throw new TypeError('hostMap: a key must be a string')
     }
 
-    const { isSelf, term } = room.host
-    if (!isSelf) {
+    const { host } = room
+    if (!host?.isSelf) {
       throw new WaypostError('not-allowed', `hostMap: only the host may write to '${name}'`, {
         hint: 'Check `room.host.isSelf` first, or send the change to `room.host`.',
       })

@@ -1,41 +1,42 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 //
-// A page should show its stored documents before the client has started. This file's
-// static imports are enough for that.
-//
-// Each call therefore loads its code (calls.ts) on demand. `waitWithin` counts that against the
-// call's timeout, and returns the options with the time that is left.
+// A page should show its stored documents before the client has started. This file's static imports
+// are enough for that, and the rest (calls.ts) loads on demand. `waitWithin` counts the wait for
+// that code and for the client against a call's timeout, and returns the options with the time left.
 
-import type {
-  CallOptions,
-  ChannelName,
-  DeclaredMessage,
-  DeclaredPresence,
-  Fields,
-  NameArgument,
-  Room,
-  Waypost,
+import {
+  type CallOptions,
+  type ChannelName,
+  checkOptions,
+  type DeclaredMessage,
+  type DeclaredPresence,
+  type Fields,
+  type NameArgument,
+  type ReadyRoom,
+  type Room,
+  type Waypost,
 } from '../core/index.ts'
+import { getClientHandle, missingFeatureError } from '../core/internals.ts'
 import type {
   DocumentOptions,
-  DocumentRoom,
   ListedDocument,
   ListListener,
   ListOptions,
-  SharedDocument,
+  PrivateDocument,
+  PrivateDocumentOptions,
+  RoomDocument,
 } from './api.ts'
-import { openWhileConnecting } from './early-opening.ts'
+import { createPrivateDocument, createRoomDocument, getApplicationDocument } from './document-api.ts'
 import type { Game, GameMove, GameOptions } from './game/api.ts'
 import type { Rules } from './game/table.ts'
 import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
-import { loadCalls, loadGame, preloadCalls, waitWithin } from './load.ts'
+import { loadCalls, loadGame, preloadCalls, waitUntilReady, waitWithin } from './load.ts'
 
 export type {
   DocumentEvents,
   DocumentMember,
   DocumentMembers,
   DocumentOptions,
-  DocumentRoom,
   DocumentVersion,
   FieldsOptions,
   HostMap,
@@ -43,8 +44,13 @@ export type {
   ListedDocument,
   ListListener,
   ListOptions,
+  PrivateDocument,
+  PrivateDocumentEvents,
+  PrivateDocumentOptions,
   ReadonlyHostMap,
+  ReadyDocument,
   Role,
+  RoomDocument,
   SharedDocument,
   SharedFields,
 } from './api.ts'
@@ -74,66 +80,50 @@ if (typeof location !== 'undefined') {
 }
 
 /**
- * Opens a document, and resolves with the content stored on this device. The call waits for the
- * edge only the first time that you open a URL, or a room's document without a password.
+ * Opens a room's document, and returns it at once. It belongs to everyone who may enter the room,
+ * syncs over the room's direct links as well as through the edge, and closes with the room. Its key
+ * comes from the room's password if there is one. Otherwise your server supplies it, and the user's
+ * token decides the role. With neither, the document closes with `not-allowed`.
  *
- * When a page loads, pass the result of `connect()` without awaiting it. The stored content then
- * shows, and can be edited, while the client starts. If `connect()` fails afterwards, the handle
- * closes with its error.
+ * You can bind and edit `doc` right away. Wait for `ready` before you write defaults into it, which
+ * would otherwise compete with its content. Handles on the same document share one Y.Doc.
  *
- * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle
- * closes and `error` says why. Handles on the same document share one Y.Doc.
- *
- * @throws {WaypostError} `timeout` after `timeoutMs`, `not-allowed` if the URL does not grant
- * access to this identity, `invalid-url` if it is incomplete, or `deleted`.
  * @example
- * const connecting = connect('/edge', { identity: 'ada' })
- * const notes = await openDocument(connecting, 'notes')
- * notes.doc.getText('body').insert(0, 'Works offline.')
+ * const { doc } = openDocument(waypost.room('board'))
+ * doc.getArray('cards').push(['Ship it'])
  */
 export function openDocument<Presence extends object = DeclaredPresence>(
-  waypost: Waypost | Promise<Waypost>,
-  document: string | { readonly room: string },
-  options?: DocumentOptions<Presence>,
-): Promise<SharedDocument<Presence>>
-/**
- * Opens a room's document, which belongs to everyone who may enter the room. Its key comes from the
- * room's password if there is one. Otherwise your server supplies it, and the user's token decides
- * the role. Closing this handle of the room closes the document too.
- *
- * Joining needs the edge. To show this device's copy at once, also offline, name the room instead:
- * `openDocument(connecting, { room: 'board' })`.
- *
- * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
- * @example
- * const board = await openDocument(await waypost.join('board'))
- * board.doc.getArray('cards').push(['Ship it'])
- */
-export function openDocument<Presence extends object = DeclaredPresence>(
-  room: DocumentRoom<Presence>,
-  options?: Omit<DocumentOptions<Presence>, 'password'>,
-): Promise<SharedDocument<Presence>>
-export async function openDocument(
-  source: Waypost | Promise<Waypost> | Pick<Room, 'name' | 'state'>,
-  documentOrOptions?: string | { readonly room: string } | DocumentOptions,
+  room: Room<Presence>,
   options: DocumentOptions = {},
-): Promise<SharedDocument> {
-  if (source instanceof Promise) {
-    return openWhileConnecting(source, documentOrOptions, options)
-  }
-
-  if (isRoom(source)) {
-    const roomOptions = (documentOrOptions ?? {}) as DocumentOptions
-    const { result: calls, remaining } = await waitWithin('openDocument', roomOptions, loadCalls)
-    return calls.openJoinedRoom(source, remaining)
-  }
-
-  const { result: calls, remaining } = await waitWithin('openDocument', options, loadCalls)
-  return calls.openDocument(source as Waypost, documentOrOptions, remaining)
+): RoomDocument<Presence> {
+  return createRoomDocument(room as Room, options) as RoomDocument as RoomDocument<Presence>
 }
 
-function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
-  return typeof (source as Room | undefined)?.state === 'string'
+/**
+ * Opens a document that belongs to no room, and returns it at once. A name stands for the user's
+ * own document, which nobody else can read, not even your server, until you add or invite them.
+ * They open it by its URL.
+ *
+ * The handle closes with `not-allowed` if the URL does not grant access to this identity, and with
+ * `deleted` if the document is gone.
+ *
+ * @throws {WaypostError} `invalid-url` if the URL is incomplete.
+ * @example
+ * const notes = openPrivateDocument(waypost, 'notes')
+ * notes.doc.getText('body').insert(0, 'Works offline.')
+ */
+export function openPrivateDocument<Presence extends object = DeclaredPresence>(
+  waypost: Waypost,
+  nameOrUrl: string,
+  options?: PrivateDocumentOptions<Presence>,
+): PrivateDocument<Presence>
+export function openPrivateDocument(
+  waypost: Waypost,
+  nameOrUrl: string,
+  options: PrivateDocumentOptions = {},
+): PrivateDocument {
+  getClientHandle(waypost, 'openPrivateDocument') // Throws unless this is a client.
+  return createPrivateDocument(waypost, nameOrUrl, options)
 }
 
 /**
@@ -159,8 +149,8 @@ export function joinGame<
   options: GameOptions<State, Moves, Presence>,
 ): Promise<Game<State, Moves, Presence>>
 export async function joinGame(room: Room<Fields>, options: Rules): Promise<unknown> {
-  const { result: game, remaining } = await waitWithin('joinGame', options, loadGame)
-  return game.startGame(room, remaining, (limits) => openDocument(room, limits))
+  const { result: game, remaining } = await waitWithin('joinGame', room, options, loadGame)
+  return game.startGame(room as ReadyRoom<Fields>, remaining, () => openDocument(room))
 }
 
 /**
@@ -177,7 +167,7 @@ export async function listDocuments(
   waypost: Waypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  const { result: calls, remaining } = await waitWithin('listDocuments', options, loadCalls)
+  const { result: calls, remaining } = await waitWithin('listDocuments', waypost, options, loadCalls)
   return calls.listDocuments(waypost, remaining)
 }
 
@@ -200,8 +190,8 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   }
 
   const stopped = new AbortController()
-  loadCalls()
-    .then((calls) => calls.watchDocuments(waypost, listener, stopped.signal))
+  Promise.all([loadCalls(), waitUntilReady(waypost, 'watchDocuments', stopped.signal)])
+    .then(([calls]) => calls.watchDocuments(waypost, listener, stopped.signal))
     .catch((error) => {
       if (!stopped.signal.aborted) {
         listener([], error)
@@ -226,7 +216,7 @@ export async function dismissDocument(
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, remaining } = await waitWithin('dismissDocument', options, loadCalls)
+  const { result: calls, remaining } = await waitWithin('dismissDocument', waypost, options, loadCalls)
   return calls.dismissDocument(waypost, url, remaining)
 }
 
@@ -245,7 +235,7 @@ export async function undeleteDocument(
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, remaining } = await waitWithin('undeleteDocument', options, loadCalls)
+  const { result: calls, remaining } = await waitWithin('undeleteDocument', waypost, options, loadCalls)
   return calls.undeleteDocument(waypost, nameOrUrl, remaining)
 }
 
@@ -253,7 +243,7 @@ export async function undeleteDocument(
  * Opens the mail channel of this name with a history, which a private document keeps the same on
  * all of the user's devices.
  *
- * The history has no forward secrecy: whoever gets the user's keys can read all of it. It grows
+ * Call `openMail()` first. The history has no forward secrecy: whoever gets the user's keys can read all of it. It grows
  * until you delete messages.
  *
  * @example
@@ -275,6 +265,22 @@ export async function openMailHistory<
     SchemaInput<Validator, DeclaredMessage<Name, Content>>
   >
 > {
-  const { result: calls, remaining } = await waitWithin('openMailHistory', options, loadCalls)
-  return calls.openMailHistory(waypost, name, remaining)
+  checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
+  if (!getClientHandle(waypost, 'openMailHistory').features.has('mail')) {
+    throw missingFeatureError('openMailHistory', 'mail')
+  }
+
+  // A history needs only its engine, and not its content, so that it also opens offline.
+  const handle = openPrivateDocument(waypost, `waypost/mail-history/${name}`, { listed: false })
+  const { whenAdmitted } = getApplicationDocument(handle, 'openMailHistory')
+  const load = () => Promise.all([loadCalls(), whenAdmitted])
+
+  try {
+    const { result } = await waitWithin('openMailHistory', waypost, options, load)
+    const [calls, engine] = result
+    return await calls.startMailHistory({ handle, engine }, name, options)
+  } catch (error) {
+    await handle.close()
+    throw error
+  }
 }

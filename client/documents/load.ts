@@ -1,6 +1,6 @@
 // Loads the parts of `waypost/documents` that a page does not need to show a stored document.
 
-import { type CallOptions, loadCode, nowMs, within } from '../core/index.ts'
+import { type CallOptions, loadCode, nowMs, whenReady, within } from '../core/index.ts'
 import { withDownloadTimeout } from '../core/internals.ts'
 
 /** Time for a page to show its stored documents, with which the download would compete. */
@@ -15,19 +15,25 @@ export function preloadCalls(): void {
   setTimeout(() => loadCalls().catch(() => {}), PRELOAD_DELAY_MS)
 }
 
+/** Waits for the client or room for as long as it takes, unless it closes or the signal aborts. */
+export function waitUntilReady(handle: object, caller: string, signal: AbortSignal): Promise<void> {
+  return whenReady(handle, caller, { timeoutMs: Infinity, signal })
+}
+
 /**
- * Runs one step of a call within its limits. `remaining` holds the call's options, with the
- * time that the step took deducted from `timeoutMs`.
+ * Loads a call's code, and waits for its client or room, within the call's limits. `remaining` holds
+ * the call's options, with the time that this took deducted from `timeoutMs`.
  */
 export async function waitWithin<Result, Options extends CallOptions>(
   what: string,
+  handle: object,
   options: Options,
-  work: (ended: AbortSignal) => Promise<Result>,
+  load: () => Promise<Result>,
 ): Promise<{ result: Result; remaining: Options }> {
   const { timeoutMs, signal } = options ?? {}
   const startedAtMs = nowMs()
   const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: new AbortController().signal }
-  const result = await within(what, limits, work)
+  const [result] = await Promise.all([within(what, limits, load), whenReady(handle, what, options)])
 
   // The call itself refuses a timeout that is not valid.
   const spentMs = Math.floor(nowMs() - startedAtMs)

@@ -63,10 +63,10 @@ export class MemberList implements DocumentMembers {
   }
 
   list(): DocumentMember[] {
-    const { roster, hasPassword, room } = this.#membership
+    const { roster, room } = this.#membership
 
-    // The users of a password or a room share their keys, so the roster does not list them.
-    if (hasPassword || room !== undefined) {
+    // The users of a room share their keys, so the roster does not list them.
+    if (room !== undefined) {
       return []
     }
 
@@ -81,19 +81,13 @@ export class MemberList implements DocumentMembers {
     })
   }
 
-  /** Throws for a room's document and for one with a password, whose users are not listed. */
+  /** Throws for a room's document, whose users are not listed. */
   requireMemberList(what: string): void {
-    const { room, hasPassword } = this.#membership
-    if (room !== undefined) {
+    if (this.#membership.room !== undefined) {
       const problem = `${what}: a room's document has no admins or member list`
       throw new WaypostError('not-allowed', problem, {
         hint: 'It belongs to everyone who may enter the room.',
       })
-    }
-
-    if (hasPassword) {
-      const problem = `${what}: a password-protected document has no members`
-      throw new WaypostError('not-allowed', problem, { hint: 'Open it without a password.' })
     }
   }
 

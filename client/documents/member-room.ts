@@ -133,10 +133,9 @@ class MemberRoom {
     this.#departed.add(peer)
   }
 
-  /** The users of a password-protected document are not listed individually. */
   #isMember({ id }: Endpoint): boolean {
-    const { hasPassword, roster } = this.#options.replica.membership
-    return hasPassword || roster.find(parsePeerId(id)) !== undefined
+    const { roster } = this.#options.replica.membership
+    return roster.find(parsePeerId(id)) !== undefined
   }
 
   #linkToNewestMembers(): void {

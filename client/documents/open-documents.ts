@@ -3,7 +3,7 @@
 // A document is opened in up to three steps:
 //
 // 1. `load` reads it from storage into a *replica*, which holds its Y.Doc and does the syncing.
-// 2. `connect` starts syncing with the edge. It wraps the replica in a `SyncedDocument`, which adds
+// 2. `start` begins syncing with the edge. It wraps the replica in a `SyncedDocument`, which adds
 //    a status, events and calls. Closing that closes the replica.
 // 3. `syncWithPeers` also syncs it with other tabs and peers.
 //
@@ -98,15 +98,28 @@ export class OpenDocuments {
   }
 
   /**
-   * Connects a replica to the edge. Waits for the edge only if this device does not know yet that
-   * we are a member. If it rejects, it has closed the replica.
+   * Starts a replica for background work, and waits for the edge if this device does not know yet
+   * that we are a member. If it rejects, it has closed the replica.
    */
-  async connect(
-    access: DocumentAccess,
-    replica: Replica,
-    limits?: CallOptions,
-    onClosed?: () => void,
-  ): Promise<SyncedDocument> {
+  async connect(access: DocumentAccess, replica: Replica, limits?: CallOptions): Promise<SyncedDocument> {
+    const document = await this.start(access, replica)
+
+    try {
+      limits?.signal?.throwIfAborted()
+
+      if (!canOpenOffline(replica.membership)) {
+        await waitForAdmission(document, access, limits)
+      }
+    } catch (error) {
+      await document.close()
+      throw error
+    }
+
+    return document
+  }
+
+  /** Connects a replica to the edge. If it rejects, it has closed the replica. */
+  async start(access: DocumentAccess, replica: Replica, onClosed?: () => void): Promise<SyncedDocument> {
     const entry: Entry = { id: toBase64url(access.id), replica }
     const discardChannel = this.#openDiscardChannel(entry.id)
     discardChannel?.addEventListener('message', () => void replica.discard())
@@ -134,13 +147,8 @@ export class OpenDocuments {
       }
 
       this.host.signal.throwIfAborted()
-      limits?.signal?.throwIfAborted()
       replica.storedCopy.saveRole(document.role)
       replica.logSync.connect()
-
-      if (!canOpenOffline(replica.membership)) {
-        await waitForAdmission(document, access, limits)
-      }
     } catch (error) {
       await document.close()
       throw error
@@ -188,7 +196,7 @@ export class OpenDocuments {
     entry.replica.setChangeListener(() => {
       // The background sync chooses documents by the date on which they last synced.
       if (document.synced && !wasSynced) {
-        storedCopy.saveCheckedDate(wallClockMs())
+        storedCopy.markSynced(wallClockMs())
       }
 
       wasSynced = document.synced

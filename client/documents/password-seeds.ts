@@ -12,42 +12,39 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
 import {
   isUnguessable,
-  type PasswordScope,
   passwordSeed,
 } from '../../protocol/documents/crypto/password.ts'
-import type { Waypost } from '../core/index.ts'
+import { oncePer, type Waypost } from '../core/index.ts'
 import { type EarlyStorage, requireSubtle } from '../core/internals.ts'
 import { FOLDERS } from './storage-keys.ts'
 
 const SEEDS_IN_MEMORY_MAX = 256
 
 type SeedStore = Pick<EarlyStorage, 'storage' | 'suite' | 'network'>
-/** A promise stands for a client that is still connecting. It can already open documents. */
-type Client = Waypost | Promise<Waypost>
 
-export interface DocumentPassword {
-  readonly scope: PasswordScope
+export interface RoomPassword {
+  readonly room: string
   readonly password: string
 }
 
-const seedsByClient = new WeakMap<Client, Map<string, Lazy<Uint8Array>>>()
+const seedsInMemory = oncePer((_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX))
 
 /** Resolves to the seed from this device's storage, from memory, or from the slow derivation. */
 export async function loadOrDeriveSeed(
-  client: Client,
+  waypost: Waypost,
   store: SeedStore,
-  { scope, password }: DocumentPassword,
+  { room, password }: RoomPassword,
 ): Promise<Uint8Array> {
-  const key = await storageKey(store, { scope, password })
+  const key = await storageKey(store, { room, password })
   const stored = key === undefined ? undefined : await store.storage.get(key)
   if (stored !== undefined) {
     return stored
   }
 
-  const seeds = seedsInMemory(client)
-  const memoryKey = JSON.stringify([scope, password])
+  const seeds = seedsInMemory(waypost)
+  const memoryKey = JSON.stringify([room, password])
   const derive = () =>
-    passwordSeed(requireSubtle('document passwords'), store.network, scope, password)
+    passwordSeed(requireSubtle('document passwords'), store.network, room, password)
   const getSeed = seeds.get(memoryKey) ?? lazy(derive)
   seeds.set(memoryKey, getSeed)
 
@@ -57,39 +54,21 @@ export async function loadOrDeriveSeed(
 /** Stores the seed for the next page load, unless its password could be guessed. */
 export async function saveSeed(
   store: SeedStore,
-  documentPassword: DocumentPassword,
+  roomPassword: RoomPassword,
   seed: Uint8Array,
 ): Promise<void> {
-  const key = await storageKey(store, documentPassword)
+  const key = await storageKey(store, roomPassword)
   if (key !== undefined && (await store.storage.get(key)) === undefined) {
     await store.storage.commit(new Map([[key, seed]]))
   }
 }
 
 /** Resolves to the key under which the seed is stored, or undefined if it must not be stored. */
-async function storageKey({ suite }: SeedStore, { scope, password }: DocumentPassword) {
+async function storageKey({ suite }: SeedStore, { room, password }: RoomPassword) {
   if (!isUnguessable(password)) {
     return undefined
   }
 
-  const hash = await suite.hash.sha256(utf8(JSON.stringify([scope, password])))
+  const hash = await suite.hash.sha256(utf8(JSON.stringify([room, password])))
   return FOLDERS.password + toBase64url(hash)
-}
-
-function seedsInMemory(client: Client): Map<string, Lazy<Uint8Array>> {
-  const existing = seedsByClient.get(client)
-  if (existing !== undefined) {
-    return existing
-  }
-
-  const seeds = new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX)
-  seedsByClient.set(client, seeds)
-
-  // Once the client has connected, callers pass it instead of the promise, so both must lead to the
-  // same cache. A failure to connect is ignored here, because `openDocument()` reports it.
-  if (client instanceof Promise) {
-    client.then((waypost) => seedsByClient.set(waypost, seeds)).catch(() => {})
-  }
-
-  return seeds
 }

@@ -1,6 +1,5 @@
 // Loads what a *replica* (replica.ts) starts from: this device's copy of the document, and this
-// client's membership in it. Normally that comes from storage. But a page may have shown the
-// document before the client started. The replica then takes over from that *early document*.
+// client's membership in it.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -9,7 +8,6 @@ import { BOOKKEEPING_MARK } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'
 import { diverged } from './divergence.ts'
-import type { EarlyDocument } from './early-document.ts'
 import { Membership } from './membership.ts'
 import { DocumentPresence } from './presence.ts'
 import { problemError } from './problems.ts'
@@ -21,7 +19,7 @@ export interface LoadedDocument {
   readonly storedCopy: StoredCopy
   readonly membership: Membership
   readonly presence: DocumentPresence
-  /** The stored updates that the Y.Doc does not have yet. */
+  /** The stored updates. */
   readonly updates: Uint8Array[]
   /**
    * Makes the caller responsible for saving the Y.Doc's edits. It must start listening for them
@@ -55,41 +53,19 @@ export async function loadFromStorage(
     Y.applyUpdate(doc, await options.initial())
   }
 
-  const claimDoc = () => saveExistingContent(doc, storedCopy, membership)
-  return { storedCopy, membership, presence: new DocumentPresence(), updates, claimDoc }
-}
-
-/** The early document has loaded its Y.Doc already, and saves its edits until `claimDoc`. */
-export async function loadFromEarlyDocument(
-  ports: ReplicaPorts,
-  access: DocumentAccess,
-  early: EarlyDocument,
-): Promise<LoadedDocument> {
-  const { storedCopy, presence, roster } = early
-  await early.switchToClientStorage(ports)
-
-  const membership = new Membership(ports.suite, access, storedCopy)
-  await membership.load(roster, access.creation, await storedCopy.loadConfirmedHash())
-
+  const takeEverything = () => (hasContent(doc) ? [Y.encodeStateAsUpdate(doc)] : [])
+  const { presence = new DocumentPresence(), takeEdits = takeEverything } = options
   const claimDoc = () => {
-    if (early.state === 'ended') {
-      throw early.error
+    for (const update of takeEdits()) {
+      saveEarlierEdit(update, doc, storedCopy, membership)
     }
-
-    early.handOver()
-    void storedCopy.commit() // Starts the replica's retries if the last commit has failed.
   }
 
-  return { storedCopy, membership, presence, updates: [], claimDoc }
+  return { storedCopy, membership, presence, updates, claimDoc }
 }
 
-/** Saves the content that the Y.Doc had before we opened it, as if it were a new edit. */
-function saveExistingContent(doc: Y.Doc, storedCopy: StoredCopy, membership: Membership): void {
-  if (!hasContent(doc)) {
-    return
-  }
-
-  const update = Y.encodeStateAsUpdate(doc)
+/** Saves what the Y.Doc had before we opened it, as if it were a new edit. */
+function saveEarlierEdit(update: Uint8Array, doc: Y.Doc, storedCopy: StoredCopy, membership: Membership): void {
   if (!membership.isReader) {
     storedCopy.addPending(update)
     return

@@ -4,7 +4,7 @@
 import type * as Y from 'yjs'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Storage } from '../core/index.ts'
-import type { EarlyDocument } from './early-document.ts'
+import type { DocumentPresence } from './presence.ts'
 import type { PresencePorts } from './presence-sync.ts'
 import type { SyncPorts } from './sync-types.ts'
 
@@ -27,8 +27,13 @@ export interface ReplicaOptions {
   readonly doc: Y.Doc
   /** The version of the application's data model. */
   readonly schema: number
-  /** Set if the page showed `doc` from storage before the client started. We take it over. */
-  readonly early?: EarlyDocument | undefined
+  /** The presence that the application has had since before the replica. */
+  readonly presence?: DocumentPresence
+  /**
+   * Returns the updates in `doc` that the storage may lack. The replica listens for edits from then
+   * on. Default: everything in `doc`.
+   */
+  takeEdits?(): Uint8Array[]
   /**
    * Verifies the document's updates without decrypting them, which is enough to change its list of
    * members (the roster). Only for the application's server.

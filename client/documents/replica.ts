@@ -23,7 +23,7 @@ import { PeerSync } from './peer-sync.ts'
 import type { UpdateOrigin } from './pending-set.ts'
 import type { DocumentPresence } from './presence.ts'
 import { type OutgoingPresence, PresenceSync } from './presence-sync.ts'
-import { type LoadedDocument, loadFromEarlyDocument, loadFromStorage } from './replica-loading.ts'
+import { type LoadedDocument, loadFromStorage } from './replica-loading.ts'
 import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
 import { ReplicaQueues } from './replica-queues.ts'
 import type { StoredCopy } from './stored-copy.ts'
@@ -60,10 +60,7 @@ export class Replica {
     access: DocumentAccess,
     options: ReplicaOptions,
   ): Promise<Replica> {
-    const loaded = options.early
-      ? await loadFromEarlyDocument(ports, access, options.early)
-      : await loadFromStorage(ports, access, options)
-
+    const loaded = await loadFromStorage(ports, access, options)
     loaded.claimDoc()
     return new Replica(toBase64url(access.id), ports, options, loaded)
   }

@@ -1,6 +1,6 @@
 // A *shortcut* records which document id a set of arguments to `openDocument()` has led to.
 // Deriving the id takes the post-quantum cryptography, which a page has not loaded when it starts.
-// With a shortcut, it can find and show its stored copy before that (early-documents.ts).
+// With a shortcut, it can find and show its stored copy before that (preview.ts).
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

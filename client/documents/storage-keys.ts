@@ -28,6 +28,8 @@ const BY_DOCUMENT_ID = {
   opened: 'opened/',
   /** The date on which the edge last answered this device about the document. */
   checked: 'checked/',
+  /** Marks a copy that has caught up with the edge at least once. */
+  synced: 'synced/',
   /** Marks a deleted document, so that opening its name does not create it again. */
   deleted: 'deleted/',
   /**

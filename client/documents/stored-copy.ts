@@ -15,7 +15,7 @@ import { Coverage } from './coverage.ts'
 import { isCheckpoint, type LogRow } from './log-rows.ts'
 import { PendingSet, type UpdateOrigin } from './pending-set.ts'
 import type { PendingUpdate } from './pending-updates.ts'
-import { FOLDERS } from './storage-keys.ts'
+import { FOLDERS, MARK } from './storage-keys.ts'
 import { StoredLog } from './stored-log.ts'
 import { findHarmfulUpdates } from './updates.ts'
 import { WriteBuffer, type WriteTarget } from './write-buffer.ts'
@@ -41,6 +41,11 @@ const LOST_ROLE = 'none'
 export class StoredCopy {
   readonly isServerCopy: boolean
   readonly isRosterOnly: boolean
+  /**
+   * True if `load` has found the content: the document has synced on this device before, or was
+   * begun here. Rows of a first sync that was interrupted do not count.
+   */
+  hadContent = false
   readonly #id: string
   readonly #writes: WriteBuffer
   readonly #pending: PendingSet
@@ -76,11 +81,13 @@ export class StoredCopy {
     // Read the pending updates first, because another tab may move them to the log between our
     // two reads.
     const pending = await list(FOLDERS.pending)
-    const [roster, storedRows, role] = await Promise.all([
+    const [roster, storedRows, role, syncedMark] = await Promise.all([
       list(FOLDERS.roster),
       list(FOLDERS.log),
       storage.get(FOLDERS.role + this.#id),
+      storage.get(FOLDERS.synced + this.#id),
     ])
+    this.hadContent = syncedMark !== undefined || (storedRows.length === 0 && pending.length > 0)
 
     const rows = storedRows.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
     const strayRows = this.#log.restore(rows)
@@ -229,9 +236,13 @@ export class StoredCopy {
     this.#writes.set(FOLDERS.confirmed + this.#id, hash.slice())
   }
 
-  /** Records that the edge has answered, so that the background sync can skip the document. */
-  saveCheckedDate(dateMs: number): void {
+  /** Records that we have caught up with the edge. The background sync can skip us for a while. */
+  markSynced(dateMs: number): void {
     this.#writes.set(FOLDERS.checked + this.#id, encodeCbor([dateMs], 'date'))
+
+    if (!this.isServerCopy) {
+      this.#writes.set(FOLDERS.synced + this.#id, MARK)
+    }
   }
 
   // ---- committing -------------------------------------------------------------------------------
@@ -262,11 +273,6 @@ export class StoredCopy {
   /** Writes the changes now. It never rejects: failed changes go with the next commit. */
   commit(): Promise<void> {
     return this.#writes.commit()
-  }
-
-  /** Switches to the client's storage, if the document was opened before the client started. */
-  moveTo(target: WriteTarget): Promise<void> {
-    return this.#writes.moveTo(target)
   }
 
   /**

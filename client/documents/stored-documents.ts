@@ -27,7 +27,7 @@ export async function eraseStoredCopy(
   const changes = await listDeletions(storage, id, folders)
 
   // These folders have a single key for each document.
-  for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role]) {
+  for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.synced, FOLDERS.role]) {
     changes.set(folder + id, undefined)
   }
 
@@ -64,8 +64,8 @@ export async function deleteUnusedLogs(
     }
 
     const deletions = await listDeletions(storage, id, [FOLDERS.log])
-    await storage.commit(deletions)
     hasDeleted ||= deletions.size > 0
+    await storage.commit(new Map([...deletions, [FOLDERS.synced + id, undefined]]))
   }
 
   return hasDeleted

@@ -1,7 +1,7 @@
 // A document's *engine* consists of the parts of a running client that carry out the application's
 // calls on it. This file is loaded before the client has started, so it imports only types.
 
-import type { SharedDocument } from './api.ts'
+import type { PrivateDocument } from './api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
@@ -10,11 +10,12 @@ export interface SyncEngine {
   readonly document: SyncedDocument
   /** Tracks everything that this client has open. */
   readonly registry: OpenDocuments
+  /** Resolves once we know that we are a member, and rejects if the edge says otherwise. */
+  admit(signal: AbortSignal): Promise<void>
 }
 
-/** The result of opening a document in a running client. */
+/** A private document whose engine has started, for the code that is built on one. */
 export interface OpenedDocument {
-  /** The object that the application gets. */
-  readonly handle: SharedDocument
+  readonly handle: PrivateDocument
   readonly engine: SyncEngine
 }

@@ -1,4 +1,4 @@
-// An open document. The application reaches it through handles (document-handle.ts), while the
+// An open document. The application reaches it through handles (document-api.ts), while the
 // background sync uses it directly.
 //
 // Its *replica* does the syncing. The base class `DocumentStatus` derives the status from that:
@@ -140,7 +140,7 @@ export class SyncedDocument extends DocumentStatus {
     const { userIdsFingerprint } = this.members.directory
 
     return {
-      status: `${this.role} ${this.synced} ${saved} ${problems} ${files}`,
+      status: `${this.role} ${this.synced} ${saved} ${problems} ${files} ${this.outageError?.message}`,
       members: `${rosterVersion} ${this.hasLostAccess} ${userIdsFingerprint}`,
       userLookup: `${rosterVersion} ${this.synced}`,
     }

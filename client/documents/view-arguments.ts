@@ -12,7 +12,7 @@ export function checkViewArguments(
   const doc = (document as Partial<SharedDocument> | undefined)?.doc ?? (document as Doc)
   if (typeof doc?.getArray !== 'function') {
     throw new TypeError(
-      `${caller}: the first argument must be a Y.Doc or the result of \`await openDocument()\``,
+      `${caller}: the first argument must be a Y.Doc or an open document`,
     )
   }
 

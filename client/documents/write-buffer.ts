@@ -12,7 +12,7 @@ export interface WriteTarget {
 }
 
 export class WriteBuffer {
-  #target: WriteTarget
+  readonly #target: WriteTarget
   /** The new value of each key. Undefined deletes the key. */
   readonly #changes = new Map<string, Uint8Array | undefined>()
   readonly #commits = new SerialQueue()
@@ -80,13 +80,6 @@ export class WriteBuffer {
       }
 
       this.#onCommit?.()
-    })
-  }
-
-  /** Switches to another connection to the storage, once the running commits have finished. */
-  moveTo(target: WriteTarget): Promise<void> {
-    return this.#commits.run(async () => {
-      this.#target = target
     })
   }
 

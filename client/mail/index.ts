@@ -1,7 +1,8 @@
-// The feature `mail`, and the calls for Web Push. Their code is loaded on demand.
+// Switches mail on, and has the calls for Web Push. Most of their code is loaded on demand.
 
-import { type Feature, loadCode, type Waypost } from '../core/index.ts'
+import { enableFeature, loadCode, type Waypost, whenReady } from '../core/index.ts'
 import type { MailStatus } from './mail-status.ts'
+import { open } from './open.ts'
 
 export type { MailStatus }
 
@@ -12,17 +13,28 @@ declare module '../core/index.ts' {
   }
 }
 
+/** What `openMail()` returns. Its channels are the client's, and last as long as that. */
+export type Mail = Pick<Waypost, 'channel'>
+
 /**
- * Delivers the messages of `waypost.channel()` to peers that are offline, and receives those that
- * were sent while this client was. It needs a persistent identity, from `auth` or `identity`.
+ * Opens this device's mailbox. The client's channels then reach peers that are offline, and receive
+ * what was sent while this client was. That needs a persistent identity, from `auth` or `identity`.
+ * You can call this as often as you like.
  *
  * @example
- * const waypost = await connect('/edge', { auth: '/api/waypost', features: [mail] })
- * await waypost.channel('notes').send('See you tomorrow', { to: { userId: 'bob' } })
+ * const direct = openMail(waypost).channel('direct')
+ * await direct.send('Lunch?', { to: { userId: 'bob' } })
  */
-export const mail: Feature = { name: 'mail', load: () => import('./open.ts') }
+export function openMail(waypost: Waypost): Mail {
+  enableFeature(waypost, 'mail', open)
+  return { channel: waypost.channel }
+}
 
-const loadPush = () => loadCode(() => import('./push.ts'))
+async function loadPush(waypost: Waypost, caller: string) {
+  openMail(waypost)
+  const [push] = await Promise.all([loadCode(() => import('./push.ts')), whenReady(waypost, caller)])
+  return push
+}
 
 /**
  * Subscribes this device to Web Push. Your service worker then receives a `push` event without data
@@ -42,7 +54,7 @@ export async function enablePush(
   waypost: Waypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
-  const push = await loadPush()
+  const push = await loadPush(waypost, 'enablePush')
   return push.enablePush(waypost, registration)
 }
 
@@ -53,6 +65,6 @@ export async function enablePush(
  * await disablePush(waypost)
  */
 export async function disablePush(waypost: Waypost): Promise<void> {
-  const push = await loadPush()
+  const push = await loadPush(waypost, 'disablePush')
   return push.disablePush(waypost)
 }

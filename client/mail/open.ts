@@ -1,4 +1,4 @@
-// Opens the feature `mail`. `connect()` waits for this module, but not for the much larger mail.ts.
+// Opens the feature `mail`. The much larger mail.ts loads afterwards.
 
 import { encodeProbe, tryDecodeProbe } from '../../protocol/mail/probe.ts'
 import { type FeatureHost, getFeatureHost, loadCode, type Waypost } from '../core/index.ts'

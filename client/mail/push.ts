@@ -14,7 +14,7 @@ import {
   responseError,
   type Waypost,
 } from '../core/index.ts'
-import { getEdges, hasFeature, missingFeatureError } from '../core/internals.ts'
+import { getEdges } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
 import {
   forgetSubscription,
@@ -125,10 +125,6 @@ async function locateMailbox(waypost: Waypost, caller: string) {
   const host = getFeatureHost(waypost, 'mail')
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
-  }
-
-  if (!hasFeature(host, 'mail')) {
-    throw missingFeatureError(caller, 'mail')
   }
 
   const device = await getUsers(waypost).deviceCredentials()

@@ -1,13 +1,13 @@
 // Notices a *blockage*, which is a call that has had no network path for too long, and works out
 // why.
 
-import type { MediaBlockedReason } from '../core/index.ts'
+import type { CallBlockedReason } from './api.ts'
 
 /** A browser without ICE candidates never reports a failure, so we need a timeout of our own. */
 export const CONNECT_MS_MAX = 10_000
 
-const HINTS: Readonly<Record<MediaBlockedReason, string>> = {
-  'no-answer': 'The peer has not answered. Check that it connects with the feature `calls`.',
+const HINTS: Readonly<Record<CallBlockedReason, string>> = {
+  'no-answer': 'The peer has not answered. Check that it has called `openCall()`.',
   'no-turn': 'No direct path to the peer, and calls do not use the relay. Set up a TURN server.',
   'no-credentials': 'The edge has not issued credentials for TURN. Run `npx waypost doctor`.',
   'turn-unreachable':
@@ -16,7 +16,7 @@ const HINTS: Readonly<Record<MediaBlockedReason, string>> = {
 }
 
 export interface Blockage {
-  readonly reason: MediaBlockedReason
+  readonly reason: CallBlockedReason
   readonly hint: string
   /** Resolves when the call connects or ends. */
   readonly cleared: Promise<void>
@@ -28,7 +28,7 @@ type Connection = Pick<
 >
 
 /** `expectsTurn` is true if this client gets its TURN servers from the edge. */
-export function diagnoseBlockage(connection: Connection, expectsTurn: boolean): MediaBlockedReason {
+export function diagnoseBlockage(connection: Connection, expectsTurn: boolean): CallBlockedReason {
   if (connection.remoteDescription === null) {
     return 'no-answer'
   }
@@ -44,13 +44,13 @@ export function diagnoseBlockage(connection: Connection, expectsTurn: boolean): 
 }
 
 export class BlockageWatch {
-  readonly #findReason: () => MediaBlockedReason
+  readonly #findReason: () => CallBlockedReason
   readonly #onBlocked: (blockage: Blockage) => void
   #timer: ReturnType<typeof setTimeout> | undefined
   #current: Blockage | undefined
   #resolveCleared: (() => void) | undefined
 
-  constructor(findReason: () => MediaBlockedReason, onBlocked: (blockage: Blockage) => void) {
+  constructor(findReason: () => CallBlockedReason, onBlocked: (blockage: Blockage) => void) {
     this.#findReason = findReason
     this.#onBlocked = onBlocked
   }

@@ -1,16 +1,20 @@
 // Tracks the streams that both sides of one call share, and tells the application about them with
-// the room events `media` and `mediaBlocked`.
+// the events `stream` and `blocked`.
 //
 // A call is between us and one *endpoint*, a running client of another peer. We may share several
 // rooms with it, but each stream belongs to one. An event waits until the endpoint is in that room,
-// and until the application listens for it, since a call can be set up before `join()` resolves.
+// and until the application listens for it.
 
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { ListedStream } from '../../protocol/media/signals.ts'
-import type { Endpoint, FeatureHost, RoomAccess } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, type Fields, type Listeners, type OpenHandle, oncePer, type RoomAccess, type Waypost } from '../core/index.ts'
 import { getRooms } from '../core/internals.ts'
+import type { CallEvents } from './api.ts'
 import type { Blockage } from './blockage.ts'
+
+/** A client's open handles from `openCall()`, each with the name of its room. */
+export const getCallHandles = oncePer((_: Waypost) => new Map<OpenHandle<CallEvents<Fields>>, string>())
 
 /** What the endpoint has said about one of its streams. */
 interface StreamDetails {
@@ -22,7 +26,7 @@ interface StreamDetails {
 interface RemoteStream {
   readonly stream: MediaStream
   readonly ended: PromiseWithResolvers<void>
-  /** True once the `media` event is on its way, unless it turns out to have no listener. */
+  /** True once the `stream` event is on its way, unless it turns out to have no listener. */
   isAnnounced: boolean
 }
 
@@ -116,7 +120,7 @@ export class CallStreams {
     this.#arrivedStreams.clear()
   }
 
-  /** Emits `media` once for each stream that has arrived and whose room is known. */
+  /** Emits `stream` once for each stream that has arrived and whose room is known. */
   #announceStreams(): void {
     for (const remote of this.#arrivedStreams.values()) {
       const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
@@ -133,14 +137,14 @@ export class CallStreams {
       const info = { ended: remote.ended.promise, metadata: details.metadata }
 
       // Unlike `emitAbout`, this requires the endpoint to have the right to send.
-      room.emitFrom(this.#endpoint, (listeners, from) => {
-        const results = listeners.emit('media', remote.stream, { from, ...info })
+      room.emitFrom(this.#endpoint, (from) => {
+        const results = this.#listenersIn(room).flatMap((listeners) => listeners.emit('stream', remote.stream, { from, ...info }))
         remote.isAnnounced = results.length > 0
       })
     }
   }
 
-  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
+  /** Emits `blocked` once in each room in which either side is sharing a stream. */
   #announceBlockage(): void {
     const blockage = this.#getBlockage()
     if (blockage === undefined) {
@@ -157,13 +161,18 @@ export class CallStreams {
       }
 
       announcedIn.add(name)
-      room.emitAbout(this.#endpoint, (listeners, peer) => {
-        const results = listeners.emit('mediaBlocked', peer, blockage)
+      room.emitAbout(this.#endpoint, (peer) => {
+        const results = this.#listenersIn(room).flatMap((listeners) => listeners.emit('blocked', peer, blockage))
         if (results.length === 0) {
           announcedIn.delete(name)
         }
       })
     }
+  }
+
+  #listenersIn(room: RoomAccess): Listeners<CallEvents<Fields>>[] {
+    const handles = [...getCallHandles(this.#host.waypost)]
+    return handles.filter(([, name]) => name === room.name).map(([{ listeners }]) => listeners)
   }
 
   #rememberRooms(streams: readonly ListedStream[]): void {

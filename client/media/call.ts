@@ -12,8 +12,9 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { type CallEffect, type CallInput, CallMachine } from '../../protocol/media/machine.ts'
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
-import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
+import type { Endpoint, FeatureHost, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity } from '../core/internals.ts'
+import type { CallBlockedReason } from './api.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallConnection, MalformedSignalError, throwMalformedSignal } from './call-connection.ts'
 import { CallStreams } from './call-streams.ts'
@@ -25,7 +26,7 @@ export interface CallStatus {
   readonly peer: string
   readonly connectionId: string
   readonly state: 'connecting' | 'connected' | 'blocked'
-  readonly reason?: MediaBlockedReason
+  readonly reason?: CallBlockedReason
   /** Advice on how to fix a blocked call. */
   readonly problem?: string
 }
@@ -278,7 +279,7 @@ export class Call {
     }
   }
 
-  #findBlockedReason(): MediaBlockedReason {
+  #findBlockedReason(): CallBlockedReason {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
     const connection = this.#connection.current
     return connection === undefined ? 'no-answer' : diagnoseBlockage(connection, expectsTurn)

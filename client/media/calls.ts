@@ -2,7 +2,7 @@
 // one `Call` (call.ts) for each endpoint that we send to or receive from. *Signals* are the
 // messages that negotiate a call.
 //
-// `share` registers a stream from `room.addMedia()`, and `receive` routes a signal to its call.
+// `share` registers a stream from `call.share()`, and `receive` routes a signal to its call.
 // Whenever streams, tracks or members change, `updateCalls` brings all calls up to date.
 
 import { lacks } from '../../protocol/core/room/client/roster.ts'
@@ -79,6 +79,11 @@ export class Calls {
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
+    // The endpoint has only now opened its side, and has missed whatever we have sent it.
+    if (bytes.length === 0) {
+      return this.#calls.get(from.connectionId)?.onLinkRestored()
+    }
+
     if (this.#acceptsSignalsFrom(from)) {
       return this.#deliver(from, bytes)
     }
@@ -139,7 +144,7 @@ export class Calls {
       if (call.hasPeerLeft || isInNoRoom) {
         this.#end(connectionId, call)
       } else {
-        // An event such as `media` may have been waiting for the endpoint to appear in a room.
+        // An event such as `stream` may have been waiting for the endpoint to appear in a room.
         call.emitPendingEvents()
       }
     }

@@ -1,10 +1,10 @@
 // The types of `waypost/node`.
 
 import type { Transport } from '../../protocol/node/transports.ts'
-import type { Closable, ConnectOptions, On, PeerId } from '../core/index.ts'
+import type { Closable, ClientOptions, On, PeerId } from '../core/index.ts'
 
 /** The options of `connect()` in Node, in addition to those that browsers have. */
-export interface NodeOptions extends ConnectOptions {
+export interface NodeOptions extends ClientOptions {
   /**
    * The folder for identities and their data. Default: `.waypost/identities` in the user's home
    * directory.

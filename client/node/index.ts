@@ -1,15 +1,21 @@
-// The entry point of `waypost/node`, which makes a Node process a full peer. Its `connect` creates
-// an ordinary client, and adds direct TCP and WebRTC links and port mapping (connector.ts).
+// The entry point of `waypost/node`, which makes a Node process a full peer. Its `createClient`
+// creates an ordinary client, and adds direct TCP and WebRTC links and port mapping (connector.ts).
 // `findPeers` finds other peers with or without the edge (finder.ts).
 
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../protocol/node/addresses.ts'
-import { CONNECT_OPTIONS, connect as connectClient } from '../connect.ts'
-import { connections } from '../connections/index.ts'
-import { type ConnectOptions, checkOptions, getFeatureHost, type Waypost } from '../core/index.ts'
-import { failover } from '../failover.ts'
-import { mail } from '../mail/index.ts'
-import { peerExchange } from '../peer-exchange/index.ts'
+import { enableConnections } from '../connections/index.ts'
+import {
+  type ClientOptions,
+  checkOptions,
+  enableFeature,
+  getFeatureHost,
+  type ReadyWaypost,
+  type Waypost,
+} from '../core/index.ts'
+import { CLIENT_OPTIONS, createAndStart, LOGIN_OPTIONS } from '../create-client.ts'
+import { openMail } from '../mail/index.ts'
+import { enablePeerExchange } from '../peer-exchange/index.ts'
 import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './api.ts'
 import { NodeConnector } from './connector.ts'
 import { Finder } from './finder.ts'
@@ -33,41 +39,36 @@ declare module '../core/index.ts' {
 
 const NODE_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp', 'webrtc']
 
-/** Bundle size does not matter in Node, so every feature that works there is on by default. */
-const DEFAULT_FEATURES = [connections, failover, mail, peerExchange]
-
 const connectors = new WeakMap<Waypost, NodeConnector>()
 
 /**
- * Connects to an edge, like `connect()` in a browser. Links to other Node peers use TCP where
- * possible, and links to browsers use WebRTC. `features` defaults to all of them except `calls`.
+ * Creates a client, like `createClient()` in a browser, and starts it at once. Links to other Node
+ * peers use TCP where possible, and links to browsers use WebRTC. Bundle size does not matter here,
+ * so mail, failover, `connections` and peer exchange are always on.
  *
  * @example
- * import { connect } from 'waypost/node'
+ * import { createClient } from 'waypost/node'
  *
- * const waypost = await connect('https://edge.example.com', { identity: 'printer', port: 4000 })
+ * const waypost = createClient({ edge: 'https://edge.example.com', identity: 'printer', port: 4000 })
  */
-export async function connect(
-  edge: string | readonly string[],
-  options: NodeOptions = {},
-): Promise<Waypost> {
-  checkConnect(edge, options)
-  const waypost = await connectClient(edge, toClientOptions(options))
+export function createClient(options: NodeOptions): Waypost {
+  checkNodeOptions(options)
+  const waypost = createAndStart(toClientOptions(options))
 
-  try {
+  enableConnections(waypost)
+  openMail(waypost)
+  enablePeerExchange(waypost)
+  enableFeature(waypost, 'node', async () => {
     connectors.set(waypost, await NodeConnector.open(getFeatureHost(waypost, 'node'), options))
-  } catch (error) {
-    await waypost.close()
-    throw error
-  }
+  })
 
   return waypost
 }
 
 /** Leaves out the options of Node's transports, and puts `directory` where the client reads it. */
-function toClientOptions(options: NodeOptions): ConnectOptions {
+function toClientOptions(options: NodeOptions): ClientOptions {
   const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
-  const clientOptions: Record<string, unknown> = { features: DEFAULT_FEATURES, ...shared }
+  const clientOptions: Record<string, unknown> = { ...shared, edge: [shared.edge].flat() }
 
   const identityOptions = typeof identity === 'string' ? { name: identity } : identity
   if (identityOptions) {
@@ -81,7 +82,7 @@ function toClientOptions(options: NodeOptions): ConnectOptions {
     clientOptions.directory = directory
   }
 
-  return clientOptions as ConnectOptions
+  return clientOptions as object as ClientOptions
 }
 
 /**
@@ -93,7 +94,7 @@ function toClientOptions(options: NodeOptions): ConnectOptions {
  * finder.on('join', (peer) => console.log(`found ${peer.id} through ${peer.source}`))
  */
 export function findPeers(
-  waypost: Waypost,
+  waypost: ReadyWaypost,
   name: string,
   options: FindPeersOptions = {},
 ): PeerFinder {
@@ -107,7 +108,7 @@ export function findPeers(
  * @example
  * const { port, connections } = nodeStatus(waypost)
  */
-export function nodeStatus(waypost: Waypost): NodeStatus {
+export function nodeStatus(waypost: ReadyWaypost): NodeStatus {
   return findConnector(waypost, 'nodeStatus').status
 }
 
@@ -118,19 +119,19 @@ function findConnector(waypost: Waypost, caller: string): NodeConnector {
   }
 
   throw new TypeError(
-    `${caller}: the first argument must be a client created by connect() from 'waypost/node'`,
+    `${caller}: the first argument must be a client from 'waypost/node', after \`await waypost.ready\``,
   )
 }
 
-function checkConnect(edge: string | readonly string[], options: NodeOptions): void {
-  if ([edge].flat().some((url) => String(url).startsWith('/'))) {
+function checkNodeOptions(options: NodeOptions): void {
+  checkOptions('createClient', options, [...CLIENT_OPTIONS, ...LOGIN_OPTIONS, ...NODE_OPTIONS])
+
+  if ([options?.edge].flat().some((url) => String(url).startsWith('/'))) {
     throw new TypeError(
-      'connect: in Node, the edge must be an absolute URL, such as http://localhost:8787',
+      'createClient: in Node, the edge must be an absolute URL, such as http://localhost:8787',
     )
   }
 
-  // `CONNECT_OPTIONS` leaves out the two options that are allowed only together with `auth`.
-  checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', 'onSignedOut', ...NODE_OPTIONS])
   checkTransportOptions(options)
 }
 
@@ -141,19 +142,19 @@ function checkTransportOptions(options: NodeOptions): void {
     const value = options[name]
     const isGiven = value !== undefined && value !== null
     if (isGiven && typeof value !== 'boolean') {
-      throw new TypeError(`connect: ${name} must be a boolean`)
+      throw new TypeError(`createClient: ${name} must be a boolean`)
     }
   }
 
   if (!Number.isInteger(port) || port < 0 || port > 65_535) {
     throw new RangeError(
-      `connect: port must be a whole number from 0 to 65535, not ${JSON.stringify(port)}`,
+      `createClient: port must be a whole number from 0 to 65535, not ${JSON.stringify(port)}`,
     )
   }
 
   if (typeof portMapping !== 'boolean' && !isGateway(portMapping?.gateway)) {
     throw new TypeError(
-      "connect: portMapping must be a boolean or an object such as { gateway: '192.168.1.1' }",
+      "createClient: portMapping must be a boolean or an object such as { gateway: '192.168.1.1' }",
     )
   }
 
@@ -161,7 +162,7 @@ function checkTransportOptions(options: NodeOptions): void {
   const hasTcp = tcp && !relayOnly
   if (needsTcp && !hasTcp) {
     throw new TypeError(
-      'connect: port and portMapping need TCP; leave out `tcp: false` and `relayOnly`',
+      'createClient: port and portMapping need TCP; leave out `tcp: false` and `relayOnly`',
     )
   }
 }

@@ -1,13 +1,16 @@
 // The feature that applications import from `waypost/experimental/network`.
 
-import type { Feature } from '../core/index.ts'
+import { enableFeature, type Waypost } from '../core/index.ts'
+import { open } from './open.ts'
 
 /**
  * Lets connected peers tell each other about the peers and edges that they know. `dht.peers()`
- * needs it. Together with `failover`, a client of an open edge can then also switch to an edge that
- * its peers recommend.
+ * needs it, so call this first. If `edge` is a list, a client of an open edge can then also switch
+ * to an edge that its peers recommend.
  *
  * @example
- * const waypost = await connect('/edge', { features: [failover, peerExchange] })
+ * enablePeerExchange(createClient({ edge: ['/edge'] }))
  */
-export const peerExchange: Feature = { name: 'peerExchange', load: () => import('./open.ts') }
+export function enablePeerExchange(waypost: Waypost): void {
+  enableFeature(waypost, 'peerExchange', open)
+}

@@ -19,7 +19,7 @@ import {
   type To,
   type Via,
 } from '../core/index.ts'
-import { Channels, NO_ROOM, refuseUnknown } from '../core/internals.ts'
+import {getOpenHandle,  Channels, NO_ROOM, refuseUnknown } from '../core/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import { resolveRecipient } from './recipient.ts'
@@ -57,6 +57,7 @@ export class PrivateChannels {
     this.#sender = sender
     this.#channels = new Channels({
       room: NO_ROOM,
+      shared: getOpenHandle(context.host.waypost, 'private routes').resource,
       // A route carries only one message every few seconds, so we do not spend one on telling the
       // peer that a request was cancelled.
       cancelsSilently: true,

@@ -19,8 +19,7 @@ import {
   loadCode,
   openHandle,
   type Resource,
-  type Waypost,
-} from '../core/index.ts'
+  type Waypost, whenReady } from '../core/index.ts'
 import { getEdges, isServer, lockLostError } from '../core/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
@@ -65,6 +64,7 @@ export async function openPrivateRoutes(
   const settings = readSettings(options)
   const { timeoutMs = OPEN_TIMEOUT_MS, signal } = options
 
+  await whenReady(waypost, 'openPrivateRoutes', options)
   const host = getFeatureHost(waypost, 'private')
   host.peers.requireRight('mail')
   getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
@@ -122,7 +122,7 @@ async function startRoutes(
     links,
   }
   const hop = hopModule && new hopModule.RunningHop(context, wantedLayer)
-  resource.setState('connected')
+  resource.setState('online')
 
   return new Routes(context, { seenMessages, hop, trustedHops, sharesAddress })
 }

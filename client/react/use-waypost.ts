@@ -4,7 +4,7 @@ import { useEffect, useRef } from 'react'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type {
   Connecting,
-  ConnectOptions,
+  ClientOptions,
   LoggedInWaypost,
   SignOutOptions,
   Waypost,
@@ -25,7 +25,7 @@ const closedClients = new WeakMap<Waypost, WaypostError | undefined>()
 const NO_PARENT = {}
 
 /** Tells `useHandle` how to open a client, when to render again, and what its status is. */
-const clientKind: HandleKind<typeof NO_PARENT, EdgeUrls, ConnectOptions, Waypost, unknown> = {
+const clientKind: HandleKind<typeof NO_PARENT, EdgeUrls, ClientOptions, Waypost, unknown> = {
   open(_, edge, options) {
     const connecting = connect(edge, options)
     connecting.then(
@@ -67,15 +67,15 @@ export interface ClientStatus extends HandleStatus, Pick<Waypost, 'signOut'> {
  */
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
-  options: ConnectOptions & Required<Pick<ConnectOptions, 'auth'>>,
+  options: ClientOptions & Required<Pick<ClientOptions, 'auth'>>,
 ): [LoggedInWaypost | undefined, ClientStatus]
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
-  options?: ConnectOptions,
+  options?: ClientOptions,
 ): [Waypost | undefined, ClientStatus]
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
-  options?: ConnectOptions,
+  options?: ClientOptions,
 ): [Waypost | undefined, ClientStatus] {
   const [waypost, { currentAttempt, ...rawStatus }] = useHandle(
     clientKind,
@@ -123,7 +123,7 @@ function useLastClient(waypost: Waypost | undefined): Waypost | undefined {
 
 /** Without a client, all that we can do is delete the stored identity. */
 async function signOutWithoutClient(
-  identity: ConnectOptions['identity'],
+  identity: ClientOptions['identity'],
   status: HandleStatus,
   signOutOptions: SignOutOptions | undefined,
 ): Promise<void> {

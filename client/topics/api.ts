@@ -2,20 +2,19 @@
 
 import type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 import type {
-  CallOptions,
   ChannelOptions,
   Contact,
   Handle,
   HandleEvents,
+  HandleOptions,
   On,
   SendOptions,
 } from '../core/index.ts'
 
 /**
- * The options of `openTopic()`. `timeoutMs` and `signal` apply to opening the topic. Messages that
- * fail the `schema` are neither delivered nor forwarded.
+ * The options of `openTopic()`. Messages that fail the `schema` are neither delivered nor forwarded.
  */
-export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOptions {
+export interface TopicOptions<Message> extends ChannelOptions<Message>, HandleOptions {
   /**
    * Encrypts the messages. The same name with a different password is a different topic. Without a
    * password, the edge and every subscriber can read the messages. Generate it with
@@ -30,11 +29,13 @@ export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOpti
 }
 
 /**
- * A subscription to a topic, as returned by `openTopic()`. While its state is `reconnecting`,
+ * A subscription to a topic, as returned by `openTopic()`. While its state is `offline`,
  * messages still travel over direct links between subscribers.
  */
 export interface Topic<Message = unknown> extends Handle {
   readonly name: string
+  /** Resolves once the relay has accepted the subscription. */
+  readonly ready: Promise<Topic<Message>>
   /**
    * The number of subscribers, including this client. In topics with more than ten subscribers, it
    * is an estimate.

@@ -6,71 +6,101 @@
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, getFeatureHost, openHandle, type Waypost } from '../core/index.ts'
-import { requireSubtle } from '../core/internals.ts'
-import type { Topic, TopicEvents, TopicOptions } from './api.ts'
-import { Subscription, type TopicMembers } from './subscription.ts'
+import { checkOptions, getFeatureHost, OpenHandle, type Resource, shareResource, type Waypost } from '../core/index.ts'
+import { getOpenHandle, requireSubtle } from '../core/internals.ts'
+import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
+import { Subscription } from './subscription.ts'
 
 export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 
+type Events = TopicEvents<unknown>
+
+/** What the handles on a topic share. The subscription starts once the client is ready. */
+interface OpenTopic {
+  subscription?: Subscription
+}
+
 /**
- * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the
- * client reconnects by itself.
+ * Subscribes to a topic, and returns its handle at once. The topic is ready when the relay has
+ * accepted the subscription, and keeps trying through outages. It closes with `not-allowed` if the
+ * token does not cover it, and with `unsupported` if it has a `password` on a page that is served
+ * over plain HTTP.
  *
  * Each call returns a separate handle. The subscription ends when all handles are closed.
  *
- * @throws {WaypostError} `edge-unreachable` if the relay has not answered within `timeoutMs`
- * (default: 30 s), and `not-allowed` if the token does not cover this topic. On a page that is
- * served over plain HTTP, a `password` is `unsupported`.
  * @example
- * const news = await openTopic<string>(waypost, 'news')
+ * const news = openTopic<string>(waypost, 'news')
  * news.on('message', (text) => console.log(text))
  * news.on('missed', () => console.log('Some news may be missing.'))
  */
-export async function openTopic<Message = unknown>(
+export function openTopic<Message = unknown>(
   waypost: Waypost,
   name: string,
   options: TopicOptions<Message> = {},
-): Promise<Topic<Message>> {
+): Topic<Message> {
   checkArguments(name, options)
+  const { password, schema, gossip, compress } = options
 
-  const { password, schema, gossip, compress, timeoutMs, signal } = options
-  const host = getFeatureHost(waypost, 'topics')
-  const { suite } = host
-  const { network } = host.self
-
-  // Deriving the cipher is slow. We do not await it here, so that the timeout covers it too.
-  const pendingCipher =
-    password === undefined
-      ? Promise.resolve(PUBLIC)
-      : topicCipher(requireSubtle('topic passwords'), suite, { network, name, password })
-
-  // Calls with the same name and password share one subscription. The tag stands for the password.
-  const sharingId = pendingCipher.then(({ tag }) => `${tag}/${name}`)
-
-  const topic = openHandle<TopicEvents<unknown>, Subscription, TopicMembers>(host, {
+  const { resource, instance } = shareResource<Events, OpenTopic>(waypost, {
     title: `the topic '${name}'`,
-    key: sharingId,
+    key: `topics ${JSON.stringify([name, password])}`,
     events: ['message', 'missed', 'size'],
-    limits: { timeoutMs, signal },
 
     // Calls that share a subscription must agree on these settings, unless they leave one
     // undefined. A missing schema becomes null, so that it does not match an existing schema.
     settings: { schema: schema ?? null, compress },
     settingsByValue: { gossip: gossip && { ...GOSSIP_DEFAULTS, ...gossip } },
-
-    // `resource` is what the handles share: their state, their events, and a signal for closing.
-    create: async (resource) => {
-      const cipher = await pendingCipher
-      resource.closed.throwIfAborted()
-      return new Subscription(host, name, cipher, options, resource).whenOpen
-    },
-    api: (subscription, handle) => subscription.createApi(handle),
+    create: (created, predecessor) => startWhenReady(waypost, name, options, created, predecessor),
   })
 
+  const handle = new OpenHandle(resource)
+  const publish = (message: unknown, sendOptions: TopicSendOptions | undefined) =>
+    resource.whenReady('send', sendOptions, (laterOptions = {}) =>
+      (instance.subscription as Subscription).send(message, laterOptions),
+    )
+
+  const members = {
+    name,
+    get size() {
+      return instance.subscription?.size ?? 0
+    },
+    send: (message: Message, sendOptions?: TopicSendOptions) =>
+      handle.guard('send', sendOptions, (guarded) => publish(message, guarded)),
+  }
+
   // Only the schema, if there is one, checks that the messages really have this type.
-  return topic as Promise<Topic<Message>>
+  return handle.expose(members, options) as Topic<Message>
+}
+
+function startWhenReady(
+  waypost: Waypost,
+  name: string,
+  options: TopicOptions<unknown>,
+  resource: Resource<Events>,
+  predecessor: Promise<unknown> | undefined,
+): OpenTopic {
+  const topic: OpenTopic = {}
+
+  const subscribe = async () => {
+    const host = getFeatureHost(waypost, 'topics')
+    const { password } = options
+    const { network } = host.self
+    const cipher =
+      password === undefined
+        ? PUBLIC
+        : await topicCipher(requireSubtle('topic passwords'), host.suite, { network, name, password })
+
+    await predecessor
+    resource.closed.throwIfAborted()
+    topic.subscription = new Subscription(host, name, cipher, options, resource)
+  }
+
+  resource.startAfter(getOpenHandle(waypost, 'openTopic'), () => {
+    subscribe().catch((error) => resource.end(error))
+  })
+
+  return topic
 }
 
 function checkArguments(name: string, options: TopicOptions<unknown>): void {

@@ -24,7 +24,6 @@ import { TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
 import { messageTimeMs } from '../../protocol/topics/message.ts'
 import {
   type FeatureHost,
-  type Handle,
   MachineRunner,
   nowMs,
   type OpenHandle,
@@ -32,7 +31,7 @@ import {
   type Resource,
 } from '../core/index.ts'
 import { getEdges, getExtensions } from '../core/internals.ts'
-import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
+import type { TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
 import { CheckQueue } from './checks.ts'
 import { NO_VALUE, TopicCodec } from './codec.ts'
 import { TopicInbox } from './inbox.ts'
@@ -43,15 +42,9 @@ import { reportLinks, traceReceived, traceSent } from './telemetry.ts'
 
 type Events = TopicEvents<unknown>
 
-/** The members of a `Topic` that are not common to the handles of all features. */
-export type TopicMembers = Omit<Topic, keyof Handle>
-
 export class Subscription {
   readonly #name: string
   #topicSize = 0
-  readonly #opening = Promise.withResolvers<Subscription>()
-  /** Resolves when the relay has reported the topic's size. */
-  readonly whenOpen = this.#opening.promise
   readonly #relay: RelaySocket
   readonly #resource: Resource<Events>
   readonly #host: FeatureHost
@@ -113,7 +106,12 @@ export class Subscription {
       onPong: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       onLost: () => {
         this.#runner.dispatch({ kind: 'relayLost' })
-        this.#resource.setState('reconnecting')
+
+        if (this.#resource.isReady) {
+          this.#resource.setState('offline')
+        } else {
+          this.#resource.setFailure(this.#relay.toUnreachableError())
+        }
       },
       onEnd: (error) => void this.#resource.end(error),
     })
@@ -161,19 +159,12 @@ export class Subscription {
     this.#relay.close()
   }
 
-  /** Builds one handle's part of the API. `guard` ties a call to the lifetime of that handle. */
-  createApi(handle: OpenHandle<Events>): TopicMembers {
-    const subscription = this
-    return {
-      name: this.#name,
-      get size() {
-        return subscription.#topicSize
-      },
-      send: (message: unknown, options?: TopicSendOptions) =>
-        handle.guard('send', options, (guardedOptions) =>
-          this.#publisher.send(message, guardedOptions),
-        ),
-    }
+  get size(): number {
+    return this.#topicSize
+  }
+
+  send(message: unknown, options: TopicSendOptions): Promise<void> {
+    return this.#publisher.send(message, options)
   }
 
   #forEachInbox(action: (inbox: TopicInbox) => void): void {
@@ -212,8 +203,7 @@ export class Subscription {
     const hasChanged = size !== this.#topicSize
     this.#topicSize = size
 
-    this.#resource.setState('connected')
-    this.#opening.resolve(this)
+    this.#resource.setState('online')
 
     if (hasChanged) {
       this.#resource.emit('size', size)

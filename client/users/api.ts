@@ -6,8 +6,8 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { newestRecord } from '../../protocol/users/pins.ts'
 import { safetyNumber } from '../../protocol/users/safety-number.ts'
-import { type ConnectOptions, getFeatureHost, type PeerId, type Waypost } from '../core/index.ts'
-import { getAccount } from '../core/internals.ts'
+import { type ClientOptions, getFeatureHost, type PeerId, type Waypost, whenReady } from '../core/index.ts'
+import { getAccount, getClientHandle, getOpenHandle } from '../core/internals.ts'
 import { signOutWithoutClient } from '../sign-out-everywhere.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'
 import { requestDirectory } from './requests.ts'
@@ -80,15 +80,16 @@ interface ListedDevice extends Pick<Device, 'id' | 'name'> {
  * const { safetyNumber } = await findUser(waypost, 'bob')
  */
 export async function findUser(waypost: Waypost, userId: string): Promise<User> {
+  const { self } = await waitForHost(waypost, 'findUser')
   const pin = await getUsers(waypost).requirePin(userId)
   const { id } = newestRecord(pin)
-  const user = { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
+  const user = { userId, id, safetyNumber: safetyNumber(self.id, id) }
 
   if (pin.change === undefined) {
     return { ...user, verification: pin.isVerified ? 'verified' : 'unverified' }
   }
 
-  const verifiedSafetyNumber = safetyNumber(waypost.id, pin.id)
+  const verifiedSafetyNumber = safetyNumber(self.id, pin.id)
   return { ...user, verification: 'changed', verifiedSafetyNumber }
 }
 
@@ -134,6 +135,7 @@ async function approve(
     throw new TypeError('the safety number must be a string, as `findUser()` returns it')
   }
 
+  const { self } = await waitForHost(waypost, 'verifyUser')
   if (userId === waypost.userId) {
     throw new RangeError("a device always trusts its own user's key")
   }
@@ -143,7 +145,7 @@ async function approve(
 
   const withoutSpaces = (number: string) => number.replace(/\s/g, '')
   const hasComparedNumber = (key: PeerId) =>
-    withoutSpaces(safetyNumber(waypost.id, key)) === withoutSpaces(comparedNumber)
+    withoutSpaces(safetyNumber(self.id, key)) === withoutSpaces(comparedNumber)
 
   const id = [pin.id, newestRecord(pin).id].find(hasComparedNumber)
   if (id === undefined) {
@@ -164,7 +166,7 @@ async function approve(
  *   console.log(`${name}, last seen ${seenAt}`)
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
-  const { edge } = requirePersistentHost(waypost, 'listDevices')
+  const { edge } = await requirePersistentHost(waypost, 'listDevices')
   const { devices } = await requestDirectory<{ devices: ListedDevice[] }>(edge, 'v1/devices')
   const currentId = await getUsers(waypost).deviceId()
 
@@ -192,8 +194,23 @@ export function onDeviceReplaced(
   waypost: Waypost,
   listener: (replacement: DeviceReplacement) => void,
 ): () => void {
-  requirePersistentHost(waypost, 'onDeviceReplaced')
-  return getUsers(waypost).events.add('deviceReplaced', listener)
+  const { options } = getClientHandle(waypost, 'onDeviceReplaced')
+  if (options.identity === undefined && options.auth === undefined) {
+    throw new TypeError('onDeviceReplaced: only a client with an `identity` has devices')
+  }
+
+  const stopped = new AbortController()
+  const waiting = new AbortController()
+  stopped.signal.addEventListener('abort', () => waiting.abort())
+
+  getOpenHandle(waypost, 'onDeviceReplaced').follow(waiting.signal, ({ isReady }) => {
+    if (isReady) {
+      waiting.abort()
+      getUsers(waypost).events.add('deviceReplaced', listener, { signal: stopped.signal })
+    }
+  })
+
+  return () => stopped.abort()
 }
 
 /**
@@ -213,7 +230,7 @@ export function onDeviceReplaced(
  *   if (!isCurrent) await removeDevice(waypost, id)
  */
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
-  const { login } = getAccount(requirePersistentHost(waypost, 'removeDevice'))
+  const { login } = getAccount(await requirePersistentHost(waypost, 'removeDevice'))
   parsePeerId(deviceId) // Throws if the id is malformed.
   await login?.assertRevocable('removing a device')
 
@@ -242,13 +259,13 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
  * await signOutEverywhere(waypost)
  */
 export async function signOutEverywhere(
-  waypost: Waypost | { readonly auth: NonNullable<ConnectOptions['auth']> },
+  waypost: Waypost | { readonly auth: NonNullable<ClientOptions['auth']> },
 ): Promise<void> {
   if ('auth' in waypost) {
     return signOutWithoutClient(waypost.auth)
   }
 
-  const { login } = getAccount(requirePersistentHost(waypost, 'signOutEverywhere'))
+  const { login } = getAccount(await requirePersistentHost(waypost, 'signOutEverywhere'))
   if (login === undefined) {
     throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')
   }
@@ -268,7 +285,7 @@ export async function signOutEverywhere(
  */
 export async function vouchFor(waypost: Waypost, peer: string): Promise<string> {
   parsePeerId(peer) // Throws if the id is malformed.
-  const { edge } = requirePersistentHost(waypost, 'vouchFor')
+  const { edge } = await requirePersistentHost(waypost, 'vouchFor')
 
   const path = `v1/vouchers/${peer}`
   const { voucher } = await requestDirectory<{ voucher: string }>(edge, path, { method: 'POST' })
@@ -284,11 +301,16 @@ export async function vouchFor(waypost: Waypost, peer: string): Promise<string> 
  * await redeemVoucher(waypost, voucher)
  */
 export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<void> {
-  await getAccount(getFeatureHost(waypost, 'users')).redeemVoucher(voucher)
+  await getAccount(await waitForHost(waypost, 'redeemVoucher')).redeemVoucher(voucher)
 }
 
-function requirePersistentHost(waypost: Waypost, caller: string) {
-  const host = getFeatureHost(waypost, 'users')
+async function waitForHost(waypost: Waypost, caller: string) {
+  await whenReady(waypost, caller)
+  return getFeatureHost(waypost, 'users')
+}
+
+async function requirePersistentHost(waypost: Waypost, caller: string) {
+  const host = await waitForHost(waypost, caller)
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)
   }

@@ -58,7 +58,7 @@ export class Enroller {
    */
   async start(): Promise<void> {
     const { replaceOption, hasToken } = getAccount(this.#host)
-    checkOptions('connect: replace', replaceOption, ['identity', 'note'])
+    checkOptions('createClient: replace', replaceOption, ['identity', 'note'])
 
     const { hasEnrolledBefore } = await this.#ownEntryStore.load()
     this.#watchEdges()
@@ -101,9 +101,11 @@ export class Enroller {
     })
 
     // A client that uses mail learns from its mailbox when it has lost its access.
-    if (!hasFeature(this.#host, 'mail')) {
-      edges.on('accessInDoubt', () => this.#recheckAccess())
-    }
+    edges.on('accessInDoubt', () => {
+      if (!hasFeature(this.#host, 'mail')) {
+        this.#recheckAccess()
+      }
+    })
   }
 
   /**

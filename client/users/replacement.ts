@@ -16,8 +16,7 @@ import {
   getFeatureHost,
   type IdentitySecret,
   type PeerId,
-  type Waypost,
-} from '../core/index.ts'
+  type Waypost, whenReady } from '../core/index.ts'
 import { getAccount, getReplacement, type OpenIdentity } from '../core/internals.ts'
 import { type DocumentMover, getUsers, requestDirectory } from './index.ts'
 
@@ -53,6 +52,8 @@ export async function runReplacement(
   loadMover: () => Promise<DocumentMover | undefined>,
 ): Promise<ReplaceResult> {
   checkOptions('replaceIdentity', options, ['secret'])
+  await whenReady(waypost, 'replaceIdentity')
+
   const host = getFeatureHost(waypost, 'users')
   const account = getAccount(host)
 

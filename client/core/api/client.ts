@@ -1,4 +1,4 @@
-// The client that `connect()` resolves to, with its events and its status.
+// The client that `createClient()` returns, with its events and its status.
 
 import type {
   ChannelName,
@@ -10,51 +10,62 @@ import type {
 } from '../../../protocol/core/base/declarations.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Channel, ChannelOptions } from './channels.ts'
-import type { Closable, On } from './handles.ts'
+import type { Handle, HandleEvents, On } from './handles.ts'
 import type { PeerId, Via } from './peers.ts'
-import type { JoinArguments, Room } from './rooms.ts'
+import type { Room, RoomArguments } from './rooms.ts'
 
 /**
- * A client, as returned by `connect()`. An application usually has one, and opens its rooms,
- * channels and documents through it.
+ * A client, as returned by `createClient()`. An application usually has one, and opens its rooms,
+ * channels and documents through it. Its `state` is `offline` while it cannot reach the edge.
  */
-export interface Waypost extends Closable {
-  /** This client's id, which other peers use to address it. */
-  readonly id: PeerId
+export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends Omit<Handle, 'on'> {
+  /**
+   * Resolves once the client has its identity. That does not need the edge, except that a user's
+   * first start on a device waits up to ten seconds for it. With `auth`, the client first asks your
+   * server who is logged in, and starts as the device's last user if there is no answer.
+   *
+   * @example
+   * const { id } = await waypost.ready
+   */
+  readonly ready: Promise<Ready>
+  /** This client's id, which other peers use to address it. It is set once the client is ready. */
+  readonly id: PeerId | undefined
   /**
    * The user for whom a closed edge has enrolled this client's persistent identity. It is stored
-   * with the identity, so it is also known offline. With `auth`, it is always set. Otherwise it is
-   * undefined for an ephemeral identity, on an open edge, and until the edge has been reached once.
+   * with the identity, so it is also known offline. With `auth`, it is set once the client is ready.
+   * Otherwise it is undefined for an ephemeral identity, on an open edge, and until the edge has
+   * been reached once.
    */
   readonly userId: string | undefined
+  /** With `auth`, the claims that your login handler last gave the user, once the client is ready. */
+  readonly claims?: LoginClaims['claims'] | undefined
   /**
    * Distinguishes this client from the identity's other tabs and devices. Other peers see it as
-   * `peer.connectionId`.
+   * `peer.connectionId`. It is set once the client is ready.
    */
-  readonly connectionId: string
+  readonly connectionId: string | undefined
   /**
-   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Each call
-   * returns its own `Handle`.
+   * Joins a room, creating it if necessary. Each call returns its own `Handle`, at once.
    *
-   * The call waits for 30 seconds, or for `timeoutMs`. The client rejoins by itself after a lost
-   * connection. Watch `room.state` to show that in your UI.
-   *
-   * @throws {WaypostError} `not-allowed` if the token does not cover this room,
-   * `room-full` or `edge-unreachable`.
-   * @example
-   * const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
-   * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
-   */
-  join<Presence extends object = DeclaredPresence>(
-    room: string,
-    ...options: JoinArguments<Presence>
-  ): Promise<Room<Presence>>
-  /**
-   * Returns a channel for messages to any peer, addressed by id. With a persistent identity,
-   * messages also reach peers that are offline. The same name returns the same channel.
+   * The room keeps trying through outages, also if the page opens during one. It closes with the
+   * cause if it is refused for good, such as `not-allowed` if the token does not cover it, or
+   * `room-full`. Watch `room.state` to show that in your UI.
    *
    * @example
-   * await waypost.channel('mail').send('See you tomorrow', { to: bobId })
+   * const room = waypost.room('lobby', { presence: { name: 'Ada' } })
+   * room.on('join', (peer) => console.log(`${peer.presence.name} is here`))
+   */
+  room<Presence extends object = DeclaredPresence>(
+    name: string,
+    ...options: RoomArguments<Presence>
+  ): Room<Presence>
+  /**
+   * Returns a channel for messages to any peer that is connected to this client, whatever the room.
+   * The same name returns the same channel. After `openMail()`, these channels also reach peers
+   * that are offline.
+   *
+   * @example
+   * await waypost.channel('direct').send('Over here', { to: bobId })
    */
   channel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
     name: NameArgument<Name>,
@@ -72,7 +83,7 @@ export interface Waypost extends Closable {
   /**
    * Closes the client in all tabs, removes this device from the user's list if the edge is
    * reachable, and deletes the identity from this device with its documents and mail. It also
-   * works after the client has closed.
+   * works after the client has closed, provided that it was ever ready.
    *
    * With `auth`, it ends the login too, and resolves only once the login handler confirms that. If
    * you do not pass `loggedInAt` there, end your own session first.
@@ -110,8 +121,14 @@ export interface Waypost extends Closable {
   readonly on: On<ClientEvents>
 }
 
-/** A client that was connected with `auth`, and so always has a user. */
-export interface LoggedInWaypost extends Waypost {
+/** A client after `await waypost.ready`. */
+export interface ReadyWaypost extends Waypost {
+  readonly id: PeerId
+  readonly connectionId: string
+}
+
+/** A client with `auth` after `await waypost.ready`, which always has a user. */
+export interface LoggedInWaypost extends ReadyWaypost {
   /** The user whom your login handler has named. */
   readonly userId: string
   /**
@@ -134,7 +151,7 @@ export interface SignOutOptions {
 }
 
 /** The events of `waypost.on()`. */
-export interface ClientEvents {
+export interface ClientEvents extends HandleEvents {
   /** Emitted when the client's status changes, for example when it goes offline. */
   status(status: Status): void
   /**
@@ -142,14 +159,14 @@ export interface ClientEvents {
    * right. Open again whatever has failed with `not-allowed`. React's hooks do that for you.
    *
    * @example
-   * waypost.on('access', async () => {
-   *   if (room.error?.code === 'not-allowed') show(await waypost.join(room.name))
+   * waypost.on('access', () => {
+   *   if (room.error?.code === 'not-allowed') show(waypost.room(room.name))
    * })
    */
   access(): void
   /**
-   * The client has closed. `error` says why, such as `signed-out`. It is undefined after your
-   * own call of `close()`.
+   * The client has closed, and has saved and released everything. `error` says why, such as
+   * `signed-out`. It is undefined after your own call of `close()`.
    */
   close(error: WaypostError | undefined): void
   /**

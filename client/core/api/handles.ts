@@ -42,11 +42,22 @@ export type On<Events> = <Name extends keyof Events>(
 ) => () => void
 
 /**
- * The state of a handle's connection to the edge. `connecting` lasts until the first connection;
- * only a document can be open that early. While `reconnecting`, peers with a direct link stay
- * connected. `closed` is final.
+ * The state of a handle. It is `loading` at first, and `online` while it is connected to the edge.
+ * While it is `offline`, it keeps trying, and peers with a direct link stay connected. `closed` is
+ * final.
  */
-export type HandleState = 'connecting' | 'connected' | 'reconnecting' | 'closed'
+export type HandleState = 'loading' | 'online' | 'offline' | 'closed'
+
+/** The options of every function that returns a handle at once. */
+export interface HandleOptions {
+  /**
+   * Closes the handle, with the cause in `error`, if it is not ready after this many milliseconds.
+   * By default, it keeps trying until you close it.
+   */
+  readonly timeoutMs?: number
+  /** Closes the handle whenever it is aborted. `ready` then rejects with `aborted`. */
+  readonly signal?: AbortSignal
+}
 
 /** The event that every handle emits. */
 export interface HandleEvents {
@@ -58,22 +69,33 @@ export interface HandleEvents {
 }
 
 /**
- * What `join`, `openDocument`, `openTopic` and the other `open…` functions return. Each call
- * returns its own handle, and handles with the same name share their state. `close()` removes only
- * what was added through this handle, and gives its pending calls a second to finish. Closing the
- * last handle leaves the room, topic or document.
+ * What `createClient`, `waypost.room`, `openDocument` and the other `open…` functions return. You
+ * can use a handle at once: listeners are kept, and calls wait until it is ready. It keeps trying
+ * through any outage, until you close it or it is refused for good.
+ *
+ * Each call returns its own handle, and handles with the same name share their state. `close()`
+ * removes only what was added through this handle, and gives its pending calls a second to finish.
+ * Closing the last handle leaves the room, topic or document.
  *
  * Every action on a closed handle fails with its `error`, or with `closed` if it has none. Reading
  * it and adding listeners stay harmless.
  */
 export interface Handle extends Closable {
-  /** The state of the handle's connection to the edge. */
   readonly state: HandleState
   /**
-   * Why the handle has closed or does not fully work. Undefined if all is well, or if you closed
-   * the handle or the client yourself.
+   * Why the handle has closed, is not ready yet, or does not fully work. Undefined if all is well,
+   * or if you closed the handle or the client yourself. If nobody listens to `state`, the first two
+   * kinds are logged to the console.
    */
   readonly error: WaypostError | undefined
+  /**
+   * Resolves to the handle itself once it is ready, and rejects if it closes first. You need not
+   * await it.
+   *
+   * @example
+   * const { peers } = await room.ready
+   */
+  readonly ready: Promise<Handle>
   /**
    * Aborted when the handle closes, for whatever reason. Use it to stop the code that uses the
    * handle.

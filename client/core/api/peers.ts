@@ -39,7 +39,7 @@ export interface Contact {
  * Your own tab gets a message or a request only if you name that very tab on a room's channel, as
  * `room.self` does.
  *
- * `send()`, `sendFile()` and `addMedia()` also take a list. An empty list means nobody. A recipient
+ * `send()`, `sendFile()` and a call's `share()` also take a list. An empty list means nobody. A recipient
  * that is listed twice, or is a `Peer` whose id or user is listed too, counts once.
  */
 export type To = Contact | PeerId | { readonly userId: string }
@@ -103,16 +103,16 @@ export interface RoomSelf<Presence extends object = DeclaredPresence>
 }
 
 /**
- * The members through which a room or a shared document shows who is there, and in what state. Each
- * room and document has a presence of its own, which only those who may enter it can see.
+ * The members through which a room shows who is there, and in what state. A private document is in
+ * no room, and has them too. Only those who may enter can see the presence.
  */
 export interface PresenceScope<Presence extends object = DeclaredPresence>
   extends Pick<Handle, 'state'> {
   /** Everyone else who is here, with their presence. Each change produces a new array. */
   readonly peers: readonly RoomPeer<Presence>[]
   /**
-   * You, as the others see you. Each change produces a new object. It is undefined in a document
-   * whose client is still starting, and may lack its `userId` until the edge has been reached.
+   * You, as the others see you. Each change produces a new object. It is undefined at first, and
+   * in a private document it may lack its `userId` until the edge has been reached.
    */
   readonly self: RoomSelf<Presence> | undefined
   /** Your own presence, which the others see as `peer.presence`. */
@@ -121,7 +121,7 @@ export interface PresenceScope<Presence extends object = DeclaredPresence>
    * Merges the changes into your presence. Updates are throttled, so you can call this as often as
    * you like.
    *
-   * @throws {WaypostError} `too-large` above 960 bytes in a room, or 60 KiB in a document.
+   * @throws {WaypostError} `too-large` above 960 bytes in a room, or 60 KiB in a private document.
    * @example
    * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), {
    *   signal: room.signal,

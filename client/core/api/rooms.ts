@@ -16,7 +16,7 @@ import type {
   PartialPresence,
 } from '../../../protocol/core/base/declarations.ts'
 import type { ChannelOptions, RoomChannel } from './channels.ts'
-import type { CallOptions, Handle, On } from './handles.ts'
+import type { Handle, HandleOptions, On } from './handles.ts'
 import type {
   Contact,
   Peer,
@@ -24,41 +24,53 @@ import type {
   PresenceScope,
   RoomPeer,
   RoomSelf,
-  To,
 } from './peers.ts'
 
 /**
- * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
+ * A room, as returned by `waypost.room()`. It lists the other peers with their presence,
  * and has channels for talking to them. Without a type argument, this accepts any kind of room.
  */
 export interface Room<Presence extends object = AnyPresence>
   extends Handle,
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
+  /**
+   * Resolves once you have joined, and `peers` lists those who were there before you. During an
+   * outage it keeps waiting, while `state` is `offline` and `error` says why.
+   *
+   * @example
+   * const { host } = await room.ready
+   */
+  readonly ready: Promise<ReadyRoom<Presence>>
   /** Everyone else in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly RoomPeer<Presence>[]
   /** `self`, followed by `peers`. Each read returns a new array. */
-  readonly everyone: readonly (Room<Presence>['self'] | RoomPeer<Presence>)[]
+  readonly everyone: readonly (ReadyRoom<Presence>['self'] | RoomPeer<Presence>)[]
   /**
    * The members that are kept out of `peers`, because their key is not the one that this device has
    * approved for their user. They get none of your messages, but can use the room's document.
    * Their `userId` is what the edge claims, and has not been verified.
    */
   readonly unapproved: readonly (Pick<Peer, 'connectionId'> & Pick<Contact, 'id' | 'userId'>)[]
-  /** Your own entry, with the room's `state`. Each change produces a new object. */
-  readonly self: RoomSelf<Presence> & DeclaredLogin & Pick<Handle, 'state'>
+  /**
+   * Your own entry, with the room's `state`. Each change produces a new object. It is undefined
+   * until you have joined.
+   */
+  readonly self: ReadyRoom<Presence>['self'] | undefined
   /**
    * The peer that has been connected to the room for the longest time, which may be you. Let it do
    * whatever only one peer should do, such as running a game. The `host` event reports changes.
-   * A read-only peer is the host only while no connected peer may send.
+   * A read-only peer is the host only while no connected peer may send. It is undefined until you
+   * have joined.
    *
    * @example
-   * if (room.host.isSelf) await room.channel('game').send('start')
+   * if (room.host?.isSelf) await room.channel('game').send('start')
    */
-  readonly host: RoomHost<Presence>
+  readonly host: RoomHost<Presence> | undefined
   /**
    * Returns the edge's time in milliseconds since 1970, which is the same for all peers whatever
    * their devices' clocks say. It is accurate to about the network's latency, and never goes back.
+   * Until you have joined, it is this device's time.
    *
    * @example
    * const round = { endsAt: room.now() + 10_000 }
@@ -77,24 +89,6 @@ export interface Room<Presence extends object = AnyPresence>
     options?: ChannelOptions<DeclaredMessage<Name, Message>>,
   ): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, RoomPeer<Presence>>
   /**
-   * Shares a media stream with the peers in `to`, or with the whole room, including peers who join
-   * later. Returns a function that stops sharing. The stream's tracks keep running after that.
-   *
-   * Peers also see your later changes to the stream, so use its `addTrack` and `removeTrack` to
-   * switch cameras or to add video. `metadata` can be anything that a message can hold, up to 3 kB,
-   * and receivers get it with the `media` event.
-   *
-   * @throws {WaypostError} `unsupported` without the feature `calls`, or without WebRTC.
-   * @example
-   * const stopSharing = room.addMedia(
-   *   await navigator.mediaDevices.getUserMedia({ audio: true, video: true }),
-   * )
-   */
-  addMedia(
-    stream: MediaStream,
-    options?: { readonly to?: To | readonly To[]; readonly metadata?: unknown },
-  ): () => void
-  /**
    * Adds a listener, and returns a function that removes it.
    *
    * @example
@@ -104,13 +98,14 @@ export interface Room<Presence extends object = AnyPresence>
   readonly on: On<RoomEvents<Presence>>
 }
 
-/** The options of `waypost.join()`. */
-export interface JoinOptions<Presence> extends CallOptions {
-  /**
-   * Leaves the room whenever it is aborted. A join in progress rejects with `aborted`, and a handle
-   * that it has returned closes. To limit only the wait, use `timeoutMs`.
-   */
-  readonly signal?: AbortSignal
+/** A room after `await room.ready`. */
+export interface ReadyRoom<Presence extends object = AnyPresence> extends Room<Presence> {
+  readonly self: RoomSelf<Presence> & DeclaredLogin & Pick<Handle, 'state'>
+  readonly host: RoomHost<Presence>
+}
+
+/** The options of `waypost.room()`. */
+export interface RoomOptions<Presence> extends HandleOptions {
   /** Your initial presence, which the other peers see as `peer.presence`. */
   readonly presence?: InitialPresence<Presence>
   /**
@@ -123,16 +118,16 @@ export interface JoinOptions<Presence> extends CallOptions {
 }
 
 /**
- * The options of `join()`. They need a `presence` if you have declared required fields, unless this
+ * The options of `waypost.room()`. They need a `presence` if you have declared required fields, unless this
  * room has a type of its own in which all fields are optional.
  */
-export type JoinArguments<Presence> =
+export type RoomArguments<Presence> =
   // `Partial<T> extends T` holds if `T` has no required field.
   Partial<DeclaredPresence> extends DeclaredPresence
-    ? [options?: JoinOptions<Presence>]
+    ? [options?: RoomOptions<Presence>]
     : Partial<Presence> extends Presence
-      ? [options?: JoinOptions<Presence>]
-      : [options: JoinOptions<Presence> & { readonly presence: InitialPresence<Presence> }]
+      ? [options?: RoomOptions<Presence>]
+      : [options: RoomOptions<Presence> & { readonly presence: InitialPresence<Presence> }]
 
 /**
  * The host of a room, with the `claims` that it had when it became the host. Pass it as `to` of a
@@ -158,8 +153,8 @@ export interface RoomHost<Presence extends object = DeclaredPresence> extends Pe
 /** The events of `room.on()`. */
 export interface RoomEvents<Presence extends object> extends PresenceEvents<Presence> {
   /**
-   * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
-   * fire again when a peer merely reconnects.
+   * A peer was added to `room.peers`. That includes those who were there before you, while the room
+   * is not ready yet. The event does not fire again when a peer merely reconnects.
    */
   join(peer: RoomPeer<Presence>): void
   /**
@@ -195,54 +190,4 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * })
    */
   missed(peer: RoomPeer<Presence> | undefined): void
-  /**
-   * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last
-   * track or leaves. `metadata` is what the peer passed to `addMedia`, and has not been validated.
-   * The event waits for the room's first listener.
-   *
-   * @example
-   * room.on('media', async (stream, { ended }) => {
-   *   const video = Object.assign(document.createElement('video'), {
-   *     srcObject: stream,
-   *     autoplay: true,
-   *   })
-   *   document.body.append(video)
-   *   await ended
-   *   video.remove()
-   * })
-   */
-  media(
-    stream: MediaStream,
-    info: {
-      readonly from: RoomPeer<Presence>
-      readonly ended: Promise<void>
-      readonly metadata: unknown
-    },
-  ): void
-  /**
-   * A call with this peer has had no path for ten seconds, so no audio or video flows. The call
-   * keeps trying, and `cleared` resolves when it connects or ends. `hint` is for the developer.
-   *
-   * @example
-   * room.on('mediaBlocked', async (peer, { reason, hint, cleared }) => {
-   *   console.warn(`No call with ${peer.id}: ${reason}. ${hint}`)
-   *   await cleared
-   * })
-   */
-  mediaBlocked(
-    peer: RoomPeer<Presence>,
-    info: {
-      readonly reason: MediaBlockedReason
-      readonly hint: string
-      readonly cleared: Promise<void>
-    },
-  ): void
 }
-
-/** Why a call cannot connect. The guide to calls says what to do in each case. */
-export type MediaBlockedReason =
-  | 'no-answer'
-  | 'no-turn'
-  | 'no-credentials'
-  | 'turn-unreachable'
-  | 'no-path'

@@ -1,11 +1,12 @@
-// The life cycle of everything that an application opens: rooms, topics, documents, agreements and
+// The life cycle of everything that an application opens: the client, rooms, topics, documents and
 // so on.
 //
-// A client has one `SharedResource` for each such name. Each `join` or `open…` call adds an
+// A client has one `SharedResource` for each such name. Each `room()` or `open…` call adds an
 // `OpenHandle` to it, which owns that caller's listeners and pending calls.
 //
-// A resource starts as `connecting`, may move between `connected` and `reconnecting`, and ends as
-// `closed`. A handle has the state of its resource, unless it has been closed earlier.
+// A resource starts as `loading`, may move between `online` and `offline`, and ends as `closed`. It
+// becomes *ready* once, when it has what the application is waiting for, such as a room's peers. A
+// handle has the state of its resource, unless it has been closed earlier.
 //
 // Closing starts from either side:
 //
@@ -18,8 +19,11 @@
 
 import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.ts'
-import { Listeners } from './listeners.ts'
+import { nowMs } from './clock.ts'
+import { setDeadline } from './deadline.ts'
+import { Listeners, logToConsole } from './listeners.ts'
 import { checkOptions } from './options.ts'
 
 /**
@@ -28,12 +32,31 @@ import { checkOptions } from './options.ts'
  */
 const FINISH_TIMEOUT_MS = 1_000
 
-export type HandleWithEvents<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
+/** A listener for one of these events learns that its handle has closed. */
+const CLOSING_EVENTS = ['state', 'change', 'close'] as const
+
+export type HandleWithEvents<Events> = Omit<Handle, 'on' | 'ready'> & {
+  readonly on: On<Events>
+  /** Resolves to the object that has this field, whose type only the caller of `expose` knows. */
+  readonly ready: Promise<never>
+}
+
+/** On a server, a client is *idle* until the application awaits one of its handles. */
+export interface Starter {
+  readonly isIdle: boolean
+  start(): void
+}
+
+/** The errors of which the application has been told, or which we have logged in its place. */
+export const reportedErrors = new WeakSet<object>()
+
+const openHandles = new WeakMap<object, OpenHandle>()
 
 /** One room, document or the like, which all of its handles share. */
 export class SharedResource<Events extends HandleEvents> {
-  state: HandleState = 'connecting'
+  state: HandleState = 'loading'
   error: WaypostError | undefined
+  isReady = false
   /** The handles on which `close()` has not been called. */
   readonly handles = new Set<OpenHandle<Events>>()
   /** Undefined until `end` is called. Resolves once the resource has been released. */
@@ -41,33 +64,128 @@ export class SharedResource<Events extends HandleEvents> {
   /** Names the resource in error messages, as in "the room 'lobby'". */
   readonly title: string
   readonly events: readonly (keyof Events & string)[]
+  readonly client: Starter | undefined
+  /** The owner may set this if it can say why the resource is not ready in time. */
+  timeoutError?: (timeoutMs: number | undefined) => Error | undefined
+  readonly #closing = new AbortController()
+  /** Aborted when the resource ends, with the error that pending work should reject with. */
+  readonly closed: AbortSignal = this.#closing.signal
   /** Frees the resource itself, for example by leaving the room. */
   readonly #release: (error?: WaypostError) => unknown
+  /** Continues the calls that were made too early, in their order. */
+  readonly #waitingCalls = new Set<() => void>()
 
   constructor(
     title: string,
     events: readonly (keyof Events & string)[],
     release: (error?: WaypostError) => unknown,
+    client?: Starter,
   ) {
     this.title = title
     this.events = [...events, 'state']
     this.#release = release
+    this.client = client
   }
 
   /** Reports a change to all handles. Nothing is reported after `closed`. */
-  setState(state: HandleState, error?: WaypostError): void {
+  setState(state: HandleState, error?: WaypostError, isReady = state === 'online'): void {
     if (this.state === 'closed') {
       return
     }
 
     this.state = state
     this.error = error
+    this.isReady ||= isReady
+
+    // The waiting calls go first, so that no listener's message can overtake theirs.
+    if (this.isReady || state === 'closed') {
+      for (const proceed of this.#waitingCalls) {
+        proceed()
+      }
+    }
 
     // A `state` listener of one handle may change the state again. We read the fields afresh for
     // each handle, so that the remaining handles do not get the outdated state.
     for (const handle of this.handles) {
       handle.setState(this.state, this.error)
     }
+  }
+
+  /** Shows why an attempt to get ready has failed. A repeated failure is no change. */
+  setFailure(error: WaypostError): void {
+    if (!this.isReady && error.message !== this.error?.message) {
+      this.setState('offline', error)
+    }
+  }
+
+  /** Calls `start` once the client is ready. Until then, we fail and close when it does. */
+  startAfter(client: Pick<OpenHandle, 'follow'>, start: () => void): void {
+    const waiting = new AbortController()
+    const signal = AbortSignal.any([waiting.signal, this.closed])
+
+    client.follow(signal, ({ state, error, isReady }) => {
+      if (state === 'closed') {
+        void this.end(error)
+      } else if (isReady) {
+        waiting.abort()
+        start()
+      } else if (error !== undefined) {
+        this.setFailure(error)
+      }
+    })
+  }
+
+  /** Makes a call as soon as the resource is ready, and passes it the time that is left. */
+  whenReady<Options extends CallOptions, Result>(
+    what: string,
+    options: Options | undefined,
+    call: (options: Options | undefined) => Promise<Result>,
+  ): Promise<Result> {
+    return this.isReady ? call(options) : this.#postpone(what, options, call)
+  }
+
+  #postpone<Options extends CallOptions, Result>(
+    what: string,
+    options: Options | undefined,
+    call: (options: Options | undefined) => Promise<Result>,
+  ): Promise<Result> {
+    // A timer would outlive the rendering of a page on a server, and then reject with nobody there.
+    const defaultMs = this.client?.isIdle ? Infinity : DEFAULT_TIMEOUT_MS
+    const { timeoutMs = defaultMs, signal } = options ?? {}
+    const endMs = nowMs() + timeoutMs
+
+    return new Promise((resolve, reject) => {
+      const proceed = () => {
+        this.#waitingCalls.delete(proceed)
+        cancelDeadline()
+
+        if (this.state === 'closed') {
+          const error = this.closedError(this.error)
+          reportedErrors.add(error)
+          reject(error)
+        } else {
+          const timeLeft = options?.timeoutMs && { timeoutMs: Math.max(1, endMs - nowMs()) }
+          resolve(call(timeLeft ? { ...options, ...timeLeft } : options))
+        }
+      }
+
+      this.#waitingCalls.add(proceed)
+      const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
+        this.#waitingCalls.delete(proceed)
+        reject(reason === 'aborted' ? abortedError(what, signal) : this.#notReadyError(what))
+      })
+
+      if (this.state === 'closed') {
+        proceed()
+      }
+    })
+  }
+
+  #notReadyError(what: string): WaypostError {
+    const { error: cause, title } = this
+    const problem = `${what} did not begin in time, because ${title} is not ready`
+    const message = cause ? `${problem}: ${cause.message}` : problem
+    return new WaypostError('timeout', message, { cause, hint: cause?.hint })
   }
 
   /** Emits the event on every handle that is still open, and returns the listeners' results. */
@@ -85,6 +203,8 @@ export class SharedResource<Events extends HandleEvents> {
       const { promise, resolve } = Promise.withResolvers()
       this.whenReleased = promise
 
+      this.#closing.abort(this.closedError(error))
+
       // Release first, because a `state` listener may open the resource again.
       resolve(this.#release(error))
       this.setState('closed', error)
@@ -99,6 +219,13 @@ export class SharedResource<Events extends HandleEvents> {
   }
 }
 
+/** What a handle tells those who `follow` it. */
+interface HandleStatus {
+  readonly state: HandleState
+  readonly error: WaypostError | undefined
+  readonly isReady: boolean
+}
+
 /** One caller's use of a shared resource. */
 export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   readonly listeners: Listeners<Events>
@@ -110,41 +237,103 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * emit the events that were waiting for a listener.
    */
   onListener = () => {}
-  readonly #resource: SharedResource<Events>
+  readonly resource: SharedResource<Events>
   readonly #cleanups = new Set<() => void>()
+  readonly #followers = new Set<(status: HandleStatus) => void>()
   /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
-  #status: { readonly state: HandleState; readonly error: WaypostError | undefined }
+  readonly #becomingReady = Promise.withResolvers<void>()
+  /** The application's `ready`, which exists from the first time that it is read. */
+  #ready: Promise<unknown> | undefined
+  #status: HandleStatus = { state: 'loading', error: undefined, isReady: false }
   /** The object that the application holds, once `expose` has set it. It mirrors `#status`. */
-  #exposed: object = {}
+  #exposed: object | undefined
+  #hasLoggedFailure = false
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
   #pendingCallsEnded: Promise<unknown> | undefined
 
   constructor(resource: SharedResource<Events>) {
-    this.#resource = resource
-    this.#status = { state: resource.state, error: resource.error }
+    this.resource = resource
     this.listeners = new Listeners('handle', resource.events)
+    this.#becomingReady.promise.catch(() => {}) // The application need not read `ready`.
+
     resource.handles.add(this)
+    this.setState(resource.state, resource.error)
   }
 
   /**
-   * Adds the members of `Handle` to the object that the application gets. Pass `close` if the
-   * application's call must do more than close this handle.
+   * Adds the members of `Handle` to the object that the application gets. `limits` are the options
+   * of the call that returns it. Pass `close` if closing takes more than closing this handle.
    */
-  expose<Api extends object>(api: Api, close = () => this.close()): Api & HandleWithEvents<Events> {
+  expose<Api extends object>(
+    api: Api,
+    limits: CallOptions = {},
+    close = (error?: WaypostError) => this.close(error),
+  ): Api & HandleWithEvents<Events> {
     const on: On<Events> = (event, listener, options) => {
       queueMicrotask(this.onListener)
       return this.listeners.add(event, listener, options)
     }
-    const exposed = Object.assign(api, this.#status, {
-      signal: this.signal,
-      on,
-      close,
-      [Symbol.asyncDispose]: close,
+
+    const { state, error } = this.#status
+    const closeWithoutError = () => close()
+    const members = { state, error, signal: this.signal, on, close: closeWithoutError }
+    const exposed = Object.assign(api, members, { [Symbol.asyncDispose]: closeWithoutError })
+
+    Object.defineProperty(exposed, 'ready', {
+      get: () => {
+        this.resource.client?.start()
+        this.#ready ??= this.#becomingReady.promise.then(() => exposed)
+        return this.#ready
+      },
     })
 
     this.#exposed = exposed
-    return exposed
+    openHandles.set(exposed, this as OpenHandle<HandleEvents>)
+    this.#logUnlessReported()
+    this.#applyLimits(limits, (cause) => void close(cause).catch(logToConsole))
+
+    return exposed as typeof exposed & HandleWithEvents<Events>
+  }
+
+  /** The signal closes the handle at any time. The timeout does only while it is not ready. */
+  #applyLimits({ timeoutMs, signal }: CallOptions, close: (error?: WaypostError) => void): void {
+    const { resource } = this
+
+    const onAbort = () => {
+      this.#becomingReady.reject(abortedError(`opening ${resource.title}`, signal))
+      close()
+    }
+
+    const onTimeout = () => {
+      if (resource.isReady) {
+        return
+      }
+
+      // The resource may decide to be ready after all, instead of explaining the delay.
+      const explanation = resource.timeoutError?.(timeoutMs) ?? resource.error
+      if (!resource.isReady) {
+        const problem = `${resource.title} was not ready in ${timeoutMs} ms`
+        close((explanation as WaypostError | undefined) ?? new WaypostError('timeout', problem))
+      }
+    }
+
+    this.addCleanup(setDeadline({ timeoutMs: Infinity, signal }, onAbort))
+
+    const cancelTimeout = setDeadline({ timeoutMs: timeoutMs ?? Infinity }, onTimeout)
+    this.#becomingReady.promise.then(cancelTimeout, cancelTimeout)
+  }
+
+  /**
+   * Calls back now and after each change, until the signal aborts. Unlike a listener, this does not
+   * count as telling the application of an error.
+   */
+  follow(signal: AbortSignal, follower: (status: HandleStatus) => void): void {
+    if (!signal.aborted) {
+      this.#followers.add(follower)
+      signal.addEventListener('abort', () => this.#followers.delete(follower))
+      follower(this.#status)
+    }
   }
 
   /**
@@ -196,25 +385,70 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
   /** Emits `state` if it has changed. Nothing changes after `closed`. */
   setState(state: HandleState, error?: WaypostError): void {
-    const isUnchanged = state === this.#status.state && error === this.#status.error
-    if (this.signal.aborted || isUnchanged) {
+    const before = this.#status
+    const isReady = before.isReady || (this.resource.isReady && state !== 'closed')
+    const hasChanged = state !== before.state || error !== before.error
+    if (this.signal.aborted || (!hasChanged && isReady === before.isReady)) {
       return
     }
 
-    this.#status = { state, error }
-    Object.assign(this.#exposed, this.#status)
+    this.#status = { state, error, isReady }
+    Object.assign(this.#exposed ?? {}, { state, error })
+    this.#logUnlessReported()
 
     if (state === 'closed') {
       this.#shutDown(error)
+    } else if (isReady) {
+      this.#becomingReady.resolve()
     }
 
-    const listeners = this.listeners as Listeners<HandleEvents>
-    listeners.emit('state', state, error)
+    for (const follower of this.#followers) {
+      follower(this.#status)
+    }
+
+    // A follower may have closed the handle, and `closed` must stay its last event.
+    if (hasChanged && this.#status.state === state) {
+      const listeners = this.listeners as Listeners<HandleEvents>
+      listeners.emit('state', state, error)
+    }
+  }
+
+  /**
+   * Logs why the handle has closed, or the first reason why it is not ready, unless the application
+   * learns that in another way. One error can close many handles, and is logged at most once.
+   */
+  #logUnlessReported(): void {
+    const { state, error, isReady } = this.#status
+    const isNews = state === 'closed' || (!isReady && !this.#hasLoggedFailure)
+    if (error === undefined || !isNews || this.#exposed === undefined) {
+      return
+    }
+
+    this.#hasLoggedFailure = true
+    const isHeard = () => {
+      const rejectsReady = state === 'closed' && !isReady && this.#ready !== undefined
+      const listeners = this.listeners as Listeners<object>
+      return rejectsReady || CLOSING_EVENTS.some((event) => listeners.has(event as never))
+    }
+
+    if (isHeard()) {
+      reportedErrors.add(error)
+    }
+
+    // The application gets the rest of this turn to look at a handle that is born closed.
+    queueMicrotask(() => {
+      if (!isHeard() && !reportedErrors.has(error)) {
+        logToConsole(error)
+      }
+
+      reportedErrors.add(error)
+    })
   }
 
   /** Refuses further calls, runs the cleanups, and gives pending calls a moment to finish. */
   #shutDown(error: WaypostError | undefined): void {
-    this.#closing.abort(this.#resource.closedError(error))
+    this.#closing.abort(this.resource.closedError(error))
+    this.#becomingReady.reject(this.signal.reason)
 
     for (const cleanup of this.#cleanups) {
       this.#cleanups.delete(cleanup)
@@ -231,7 +465,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
   /** Closes this handle, and releases the resource if no other handle is open. */
   async close(error?: WaypostError): Promise<void> {
-    const resource = this.#resource
+    const { resource } = this
     const wasOpen = resource.handles.delete(this)
     const wasLastHandle = wasOpen && resource.handles.size === 0
     if (wasLastHandle) {
@@ -239,12 +473,36 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     this.setState('closed', error)
-    await Promise.all([
-      resource.whenReleased,
-      this.#pendingCallsEnded,
-      closeDelays.get(this.signal),
-    ])
+    await Promise.all([resource.whenReleased, this.#pendingCallsEnded, waitForDelays(this)])
   }
+}
+
+/** Returns our side of a handle that the application has passed to the function `caller`. */
+export function getOpenHandle(handle: object, caller: string): OpenHandle {
+  const open = openHandles.get(handle)
+  if (open === undefined) {
+    throw new TypeError(`${caller}: expected a handle, as from createClient() or waypost.room()`)
+  }
+
+  return open
+}
+
+/**
+ * Waits until the client or room that the application has passed to the function `caller` is ready.
+ * Rejects with the cause if it closes first, and after `timeoutMs` (default: 30 seconds).
+ */
+export async function whenReady(
+  handle: object,
+  caller: string,
+  options?: CallOptions,
+): Promise<void> {
+  const { resource } = getOpenHandle(handle, caller)
+  resource.client?.start()
+  await resource.whenReady(caller, options, async () => {})
+}
+
+function abortedError(what: string, signal: AbortSignal | undefined): WaypostError {
+  return new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
 }
 
 /** Checks the options that all calls share. Any others are for the call itself to check. */
@@ -257,12 +515,19 @@ function checkCommonOptions(what: string, options: CallOptions | undefined): voi
  * The further work that each handle's `close()` waits for. The key is the handle's signal, because
  * that is all that the application's object and its `OpenHandle` have in common.
  */
-const closeDelays = new WeakMap<AbortSignal, Promise<unknown>>()
+const closeDelays = new WeakMap<AbortSignal, readonly Promise<unknown>[]>()
 
 /**
  * Makes the handle's `close()` wait for this work too, such as the closing of a room's document.
  * Call it at the latest when the handle's signal aborts.
  */
 export function delayClose({ signal }: Pick<Handle, 'signal'>, work: Promise<unknown>): void {
-  closeDelays.set(signal, Promise.all([closeDelays.get(signal), work]))
+  work.catch(() => {}) // `close()` reports the error.
+  closeDelays.set(signal, [...(closeDelays.get(signal) ?? []), work])
+}
+
+/** Lets all the work finish, including what it adds, before it rejects with the first failure. */
+export async function waitForDelays({ signal }: Pick<Handle, 'signal'>): Promise<void> {
+  await Promise.allSettled(closeDelays.get(signal) ?? [])
+  await Promise.all(closeDelays.get(signal) ?? [])
 }

@@ -56,7 +56,7 @@ export class Listeners<Events extends object> {
   }
 
   has(event: keyof Events): boolean {
-    return this.#listeners.get(event)?.size !== 0
+    return Boolean(this.#listeners.get(event)?.size)
   }
 
   /** Calls the listeners and returns their results. Promises among the results never reject. */

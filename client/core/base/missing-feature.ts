@@ -1,23 +1,17 @@
-// The errors for a call that needs a feature which the application has not passed to `connect()`.
+// The errors for a call that needs a feature which the application has not switched on.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
-/** The entry point of each feature that the core's API can need. */
-const ENTRY_POINTS = {
-  calls: 'waypost/calls',
-  failover: 'waypost',
-  mail: 'waypost/mail',
-  peerExchange: 'waypost/experimental/network',
+/** How to switch on each feature that another part's API can need. */
+export const FEATURE_HINTS = {
+  mail: "Call `openMail(waypost)`, from 'waypost/mail'.",
+  peerExchange: "Call `enablePeerExchange(waypost)`, from 'waypost/experimental/network'.",
 }
 
-export type FeatureName = keyof typeof ENTRY_POINTS
+export type FeatureName = keyof typeof FEATURE_HINTS
 
-export function importHint(feature: FeatureName): string {
-  return `Add \`import { ${feature} } from '${ENTRY_POINTS[feature]}'\`, and pass \`features: [${feature}]\` to connect().`
-}
-
-/** `what` is the subject of the message, such as 'addMedia'. */
+/** `what` is the subject of the message, such as 'send: ttlMs'. */
 export function missingFeatureError(what: string, feature: FeatureName): WaypostError {
-  const message = `${what} needs the feature ${feature} from '${ENTRY_POINTS[feature]}'`
-  return new WaypostError('unsupported', message, { hint: importHint(feature) })
+  const message = `${what} needs the feature ${feature}`
+  return new WaypostError('unsupported', message, { hint: FEATURE_HINTS[feature] })
 }

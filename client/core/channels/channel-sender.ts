@@ -2,6 +2,7 @@
 // client. It checks the options and encodes the message, and the owner then carries it to its
 // recipients.
 
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
@@ -61,9 +62,30 @@ export class ChannelSender {
     value: unknown,
     options?: AddressedOptions<To | readonly To[]>,
   ): Promise<Receipt | Receipt[]> {
-    return isList(options?.to)
-      ? this.#sendToList(channel, value, options, options.to)
-      : this.#sendOne(channel, value, options as AddressedOptions)
+    const list = options?.to
+    if (!isList(list)) {
+      return this.#sendOne(channel, value, options as AddressedOptions)
+    }
+
+    return this.#whenReady('send', value, options, (sameValue, laterOptions) =>
+      this.#sendToList(channel, sameValue, laterOptions ?? {}, list),
+    )
+  }
+
+  /** Makes the call once the owner is ready, with the value as it is now. */
+  #whenReady<Options extends SendOptions, Result>(
+    what: string,
+    value: unknown,
+    options: Options | undefined,
+    call: (value: unknown, options: Options | undefined) => Promise<Result>,
+  ): Promise<Result> {
+    const { shared } = this.#owner
+    const callWithCopy = async () => {
+      const [copy] = decodeCbor(encodeCbor([value], 'message'))
+      return shared.whenReady(what, options, (laterOptions) => call(copy, laterOptions))
+    }
+
+    return shared.isReady ? call(value, options) : callWithCopy()
   }
 
   async #sendToList(channel: string, value: unknown, options: SendOptions, list: readonly To[]) {
@@ -88,8 +110,11 @@ export class ChannelSender {
     const recipient = options?.to as Partial<Endpoint> | undefined
     const id = newMessageId({ isForAllEndpoints: !recipient?.connectionId })
 
-    const message = { kind: 'message', channel, id, value, isCompressed: false } as const
-    const sending = this.#sendMessage(message, options)
+    const message = { kind: 'message', channel, id, isCompressed: false } as const
+    const send = (sameValue: unknown, laterOptions: AddressedOptions | undefined) =>
+      this.#sendMessage({ ...message, value: sameValue }, laterOptions)
+
+    const sending = isReliable ? this.#whenReady('send', value, options, send) : send(value, options)
     const result = Object.assign(sending, { id: toBase64url(id) })
     if (isReliable) {
       this.#owner.onSend?.(channel, value, options?.to, result)
@@ -100,6 +125,12 @@ export class ChannelSender {
 
   async #sendMessage(message: PlainMessage, options: AddressedOptions = {}): Promise<Receipt> {
     checkSendOptions('send', options, this.#owner.extraOptions)
+
+    // Only an unreliable message gets here so early. It is lost, as it would be while offline.
+    if (!this.#owner.shared.isReady) {
+      return { id: toBase64url(message.id), via: 'relay' }
+    }
+
     this.#owner.assertMaySend(options.to)
 
     const unsentCount = options.reliable === false ? 0 : 1
@@ -113,7 +144,13 @@ export class ChannelSender {
     }
   }
 
-  async request(channel: string, value: unknown, options: AddressedOptions = {}): Promise<unknown> {
+  request(channel: string, value: unknown, options?: AddressedOptions): Promise<unknown> {
+    return this.#whenReady('request', value, options, (sameValue, laterOptions) =>
+      this.#request(channel, sameValue, laterOptions),
+    )
+  }
+
+  async #request(channel: string, value: unknown, options: AddressedOptions = {}): Promise<unknown> {
     const owner = this.#owner
     checkSendOptions('request', options)
     owner.assertMaySend(options.to)

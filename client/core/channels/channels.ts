@@ -57,7 +57,7 @@ export class Channels<From extends Contact> {
   }
 
   /**
-   * Implements `channel()`. Several calls of `join()` can share a room, and each passes its own
+   * Implements `channel()`. Several calls of `room()` can share a room, and each passes its own
    * `scope`. The listeners and pending calls of the result then end when that scope closes.
    */
   open<Message, Reply>(
@@ -106,17 +106,20 @@ export class Channels<From extends Contact> {
       return existing
     }
 
+    const owner = this.#owner
     const calls: ChannelCalls = {
       send: (message, options) => this.sender.send(name, message, options),
       request: (message, options) => this.sender.request(name, message, options),
-      open: async (options) => {
-        const { openStream } = await loadStreams()
-        return openStream(this.#owner, name, options)
-      },
-      sendFile: async (file, options) => {
-        const { sendFile } = await loadStreams()
-        return sendFile(this.#owner, name, file, options)
-      },
+      open: (options) =>
+        owner.shared.whenReady('open', options, async (laterOptions) => {
+          const { openStream } = await loadStreams()
+          return openStream(owner, name, laterOptions)
+        }),
+      sendFile: (file, options) =>
+        owner.shared.whenReady('sendFile', options, async (laterOptions) => {
+          const { sendFile } = await loadStreams()
+          return sendFile(owner, name, file, laterOptions)
+        }),
     }
 
     const channel = new NamedChannel<From>(name, calls, {

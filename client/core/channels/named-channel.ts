@@ -1,7 +1,7 @@
 // One channel as the application sees it: its calls, its listeners and its schema. Its inbox
 // (channel-inbox.ts) delivers the incoming messages to those listeners.
 //
-// Several calls of `join()` can share a room, and so its channels. Each has a *scope*, and whatever
+// Several calls of `room()` can share a room, and so its channels. Each has a *scope*, and whatever
 // that caller has added to a channel ends when its scope closes.
 
 import type {

@@ -5,8 +5,9 @@
 // An *endpoint* is one running client of a peer, such as a browser tab.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import type { SendOptions, To, Via } from '../api.ts'
+import type { HandleEvents, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
+import type { SharedResource } from '../base/handles.ts'
 import type { SendListener } from '../client-features.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tracer } from '../tracer.ts'
@@ -37,6 +38,8 @@ export type Transmit = (
 interface EveryOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */
   readonly room: string
+  /** The application's calls wait until this is ready, before they ask the owner for anything. */
+  readonly shared: Pick<SharedResource<HandleEvents>, 'isReady' | 'whenReady'>
   /**
    * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
    * route that the message took.

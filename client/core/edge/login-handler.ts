@@ -19,7 +19,7 @@ export function checkAuth(auth: Auth): void {
   const base = typeof location === 'undefined' ? undefined : location.href
   const isUrl = typeof auth === 'string' && URL.canParse(auth, base)
   if (!isUrl && typeof auth !== 'function') {
-    throw new TypeError('connect: auth must be a function or a URL, which in Node is absolute')
+    throw new TypeError('createClient: auth must be a function or a URL, which in Node is absolute')
   }
 }
 

@@ -3,10 +3,10 @@
 // login-handler.ts, which reads the answers, is still downloading.
 
 import type { LoginRequest } from '../../../protocol/core/access/login.ts'
-import type { ConnectOptions } from '../api.ts'
+import type { ClientOptions } from '../api.ts'
 
 /** The handler's URL, or a function that calls the handler in place of `fetch`. */
-export type Auth = NonNullable<ConnectOptions['auth']>
+export type Auth = NonNullable<ClientOptions['auth']>
 
 /**
  * Timeout for the handler's answer, so that a request that hangs cannot stop a socket from
@@ -67,9 +67,13 @@ export interface FirstRequest extends SentRequest {
 /** Asks who is logged in. */
 export function sendFirstRequest(
   auth: Auth,
-  { secret, replace, signal: callerSignal }: ConnectOptions,
-  previousUser: string | undefined,
+  { userId, secret, replace, signal: callerSignal }: ClientOptions,
+  lastUser: string | undefined,
 ): FirstRequest {
+  // If the application expects another user, the last one is a stranger to this client.
+  const isExpected = userId === undefined || lastUser?.slice(lastUser.indexOf('/') + 1) === userId
+  const previousUser = isExpected ? lastUser : undefined
+
   // On a device where nobody has logged in before, we will probably need the secret from which the
   // user's identity is derived. Asking for it now saves a request. A page with its own secret
   // does not need it, and a replacement asks for a new one later.
@@ -91,7 +95,7 @@ export function sendFirstRequest(
  */
 export function sendFirstRequestOfPage(
   auth: Auth,
-  options: ConnectOptions,
+  options: ClientOptions,
 ): FirstRequest | undefined {
   const storage = pageStorage()
   if (!storage) {

@@ -4,13 +4,13 @@
 
 import type { LoginGrant } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { ConnectOptions, IdentitySecret } from '../api.ts'
+import type { ClientOptions, IdentitySecret } from '../api.ts'
 import { type LoginSession, requireSecret } from './login-session.ts'
 
 interface SecretChoice {
   readonly firstGrant: LoginGrant | undefined
   /** The option `secret` of `connect()`. */
-  readonly pageSecret: ConnectOptions['secret']
+  readonly pageSecret: ClientOptions['secret']
   readonly isReplacing: boolean
 }
 
@@ -40,7 +40,7 @@ function secretFromServer(session: LoginSession, grant: LoginGrant | undefined):
 
 function secretFromPage(
   session: LoginSession,
-  secret: NonNullable<ConnectOptions['secret']>,
+  secret: NonNullable<ClientOptions['secret']>,
   { isReplacing }: { isReplacing: boolean },
 ): IdentitySecret {
   return async () => {

@@ -1,15 +1,10 @@
-// What is known about a client as soon as `connect()` has been called.
+// What is known about a client as soon as `createClient()` has been called.
 
-import type { ConnectOptions } from '../api.ts'
+import type { ClientOptions } from '../api.ts'
 import type { FirstRequest } from './login-request.ts'
 
 export interface PendingClient {
-  readonly options: ConnectOptions
+  readonly options: ClientOptions
   /** Set in a page that has passed `auth`. */
-  loginRequest?: FirstRequest | undefined
-  /** Work that the user is waiting for. Deriving the identity's keys would delay it. */
-  urgentWork?: Promise<unknown>
+  readonly loginRequest?: FirstRequest | undefined
 }
-
-/** Keyed by the result of `connect()`. */
-export const pendingClients = /* @__PURE__ */ new WeakMap<object, PendingClient>()

@@ -21,10 +21,10 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted, sharePending, withDeadline } from '../../../protocol/core/base/promises.ts'
-import type { ConnectOptions } from '../api.ts'
+import type { ClientOptions } from '../api.ts'
 import type { TokenProvider } from './token-provider.ts'
 
-type TokenSource = NonNullable<ConnectOptions['token']>
+type TokenSource = NonNullable<ClientOptions['token']>
 
 /** Timeout for `token()`, so that a call that hangs cannot stop a socket from reconnecting. */
 const TOKEN_TIMEOUT_MS = 15_000
@@ -55,7 +55,7 @@ export class Tokens implements TokenProvider {
   constructor(source: TokenSource) {
     if (typeof source !== 'function') {
       throw new TypeError(
-        'connect: token must be a function, so that the client can get a new token',
+        'createClient: token must be a function, so that the client can get a new token',
       )
     }
 

@@ -3,7 +3,7 @@
 // the client: `users` replaces a stolen identity, and `documents` reads what a former one owned.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { ClientEvents, Waypost } from '../api.ts'
+import type { ClientEvents, ReadyWaypost } from '../api.ts'
 import { getClient } from '../client.ts'
 import type { ReplaceOption } from '../client-parts.ts'
 import { redeemVoucher } from '../edge/voucher.ts'
@@ -44,7 +44,7 @@ export interface IdentityReplacement {
   /** Stores a new identity in place of this one. Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
   /** Connects a second client as `next`, the new identity that `replaceIdentity` has derived. */
-  connectAs(next: OpenIdentity, replace: ReplaceOption | undefined): Promise<Waypost>
+  connectAs(next: OpenIdentity, replace: ReplaceOption | undefined): Promise<ReadyWaypost>
 }
 
 export function getAccount(host: FeatureHost): Account {
@@ -80,7 +80,7 @@ export function getReplacement(host: FeatureHost): IdentityReplacement {
         throw new WaypostError('unsupported', 'the backend cannot replace its identity')
       }
 
-      return parts.connectAgain({ identity, replace, signal: undefined })
+      return parts.connectAgain({ identity, replace })
     },
   }
 }

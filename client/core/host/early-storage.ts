@@ -17,7 +17,8 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
-import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
+import { getClientHandle } from '../client-handle.ts'
+import type { PendingClient } from '../edge/pending-client.ts'
 import { watchIdentityEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
@@ -55,11 +56,12 @@ export interface EarlyStorage {
  * storage, because `connect()` takes the same steps and reports it.
  */
 export async function openEarlyStorage(
-  connecting: Promise<Waypost>,
+  waypost: Waypost,
   feature: string,
 ): Promise<EarlyStorage | undefined> {
-  const pending = pendingClients.get(connecting)
-  if (pending === undefined || typeof indexedDB === 'undefined' || (await hasSettled(connecting))) {
+  const pending = getClientHandle(waypost, feature)
+  const isStarting = !pending.isIdle && !pending.shared.isReady && waypost.state !== 'closed'
+  if (!isStarting || typeof indexedDB === 'undefined') {
     return undefined
   }
 
@@ -93,15 +95,6 @@ export function ignoreStorageFailure(error: unknown): undefined {
   }
 
   throw error
-}
-
-/** Resolves to true if the promise has already settled, without waiting for it. */
-function hasSettled(promise: Promise<object>): Promise<boolean> {
-  // `Promise.race` picks the first entry that is settled, which a plain value always is.
-  return Promise.race([promise, 'pending']).then(
-    (winner) => winner !== 'pending',
-    () => true,
-  )
 }
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */

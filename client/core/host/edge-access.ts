@@ -44,7 +44,7 @@ export interface EdgeAccess {
    *   path: `v1/polls/${name}`,
    *   room: name,
    *   onMessage: (bytes) => (isWelcome(bytes) ? socket.markAccepted(PING_MS) : poll.read(bytes)),
-   *   onLost: () => poll.setState('reconnecting'),
+   *   onLost: () => poll.setState('offline'),
    *   onEnd: (error) => poll.close(error),
    * })
    * socket.start()

@@ -58,13 +58,13 @@ export async function willStartAs(
   id: PeerId,
   identityStorage: Storage,
 ): Promise<boolean> {
-  const { network = DEFAULT_NETWORK, signal } = options
+  const { network = DEFAULT_NETWORK } = options
   const [isKeyOutdated, hasAccess] = await Promise.all([
     isOutdated(identityStorage, id),
     loginRequest ? willLogInAs(loginRequest, id) : isStillEnrolled(identityStorage, id, network),
   ])
 
-  return hasAccess && !isKeyOutdated && !signal?.aborted
+  return hasAccess && !isKeyOutdated
 }
 
 /** The feature `users` leaves a mark when it learns that the user has removed this device. */

@@ -8,7 +8,7 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Waypost } from '../api.ts'
+import type { ReadyWaypost } from '../api.ts'
 import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
@@ -21,7 +21,7 @@ export interface FeatureHost {
   /**
    * The client as the application sees it. A feature passes it to the features that it is built on.
    */
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   /** Who this client is. */
   readonly self: FeatureIdentity
   /** Hashes, ciphers, signatures and random bytes. */

@@ -13,6 +13,7 @@ import type { Endpoint } from '../base/endpoint.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { FeatureStatus } from '../base/status-report.ts'
 import { getClient, type WaypostClient } from '../client.ts'
+import { getClientHandle } from '../client-handle.ts'
 import type { ClientFeatures, ListingRoom, SendListener } from '../client-features.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
@@ -33,7 +34,7 @@ const featureNames = new WeakMap<FeatureHost, string>()
 
 /**
  * Returns the host through which the named feature uses this client. Later calls return the same
- * host.
+ * host. The client must have started: call this from `enableFeature`, or after `whenReady`.
  *
  * @example
  * const { peers } = getFeatureHost(waypost, 'greeter')
@@ -68,9 +69,9 @@ export function watchSends(host: FeatureHost, listener: SendListener): () => voi
   return getRegistry(getClient(host.waypost)).watchSends(listener)
 }
 
-/** Returns true if the application has passed the feature to `connect()`. */
+/** Returns true if the application has switched the feature on. */
 export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
-  return getClient(host.waypost).hasFeature(feature)
+  return getClientHandle(host.waypost, feature).features.has(feature)
 }
 
 /** Returns the client's registry. The first call creates it, and sets `client.features`. */

@@ -1,4 +1,5 @@
-// Sets up the feature `failover`, with which a client switches to another edge when its own fails.
+// Sets up failover, with which a client switches to another edge when its own fails. It loads if
+// the option `edge` is a list.
 //
 // Failover runs health checks, which are pointless while there is only one edge. So it starts at
 // once only if the application has configured several. Otherwise, we look for other edges whenever
@@ -17,7 +18,7 @@ import type { SocketOutcome } from '../edge/socket-error.ts'
 export function checkEdges(urls: readonly URL[]): void {
   const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
   if (urls.length > EDGES_MAX || hasDuplicates) {
-    throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
+    throw new RangeError(`createClient: there must be at most ${EDGES_MAX} edges, all different`)
   }
 }
 

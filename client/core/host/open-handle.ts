@@ -4,24 +4,26 @@
 // - one *instance* of the feature's own class, which subscribes to the topic;
 // - one `Resource`, through which that instance reports its state and events;
 // - two *handles*, one for each call. The resource ends when both have closed.
+//
+// With `shareResource`, the handle exists at once and keeps trying. `openHandle` is for features
+// that resolve to their handle once it is usable, and reject if that takes too long.
 
-import type { Handle, HandleEvents } from '../api.ts'
+import type { Handle, HandleEvents, Waypost } from '../api.ts'
 import { type HandleWithEvents, OpenHandle } from '../base/handles.ts'
 import { type CallLimits, within } from '../base/within.ts'
+import { getClientHandle } from '../client-handle.ts'
 import type { FeatureHost } from './feature-host.ts'
+import { getFeatureName } from './feature-registry.ts'
 import { getResources, Resource, type Settings } from './resource.ts'
 
 const DEFAULT_KEY = 'default'
 
-export interface OpenOptions<Events extends HandleEvents, Instance, Api> {
+/** What the handles with the same key have in common. */
+interface SharingOptions<Events> {
   /** Names the instance in error messages, as in "the topic 'news'". */
   readonly title: string
-  /** Calls with the same key share one instance. Without a key, all calls do. */
-  readonly key?: string | Promise<string>
   /** The events that the handles emit besides `state`, if any. */
   readonly events?: readonly (keyof Events & string)[]
-  /** The caller's timeout and signal, which apply to opening only. */
-  readonly limits: Pick<CallLimits, 'timeoutMs' | 'signal'>
   /**
    * Options that belong to the instance rather than to a handle. Those that are not undefined
    * must be identical (`===`) to the ones it was created with.
@@ -29,6 +31,79 @@ export interface OpenOptions<Events extends HandleEvents, Instance, Api> {
   readonly settings?: Settings
   /** Like `settings`, but for arrays and plain objects, which need only have the same content. */
   readonly settingsByValue?: Settings
+}
+
+export interface ShareOptions<Events extends HandleEvents, Instance> extends SharingOptions<Events> {
+  /** Calls with the same key share one instance. It begins with the feature's name. */
+  readonly key: string
+  /**
+   * Creates the instance, which starts its work once the client is ready, and `predecessor` has
+   * resolved. That is set while an earlier instance with this key is still closing.
+   */
+  create(resource: Resource<Events>, predecessor: Promise<unknown> | undefined): Instance
+}
+
+/**
+ * Returns the instance that `key` names with its resource, and creates both unless they are open.
+ * The caller adds a handle with `new OpenHandle(resource)`. The client need not have started.
+ */
+export function shareResource<Events extends HandleEvents, Instance>(
+  waypost: Waypost,
+  options: ShareOptions<Events, Instance>,
+): { readonly resource: Resource<Events>; readonly instance: Instance } {
+  const earlier = getResources<Events>(waypost).get(options.key)
+  const existing = findResource(waypost, options.key, options)
+  const resource = existing ?? addResource(waypost, options.key, options)
+
+  // If closing the predecessor fails, its own `close()` reports that.
+  const predecessor = earlier?.whenReleased?.catch(() => {})
+  resource.instance ??= options.create(resource, predecessor)
+
+  return { resource, instance: resource.instance as Instance }
+}
+
+/** Returns the resource that earlier calls have opened, and throws if its settings differ. */
+function findResource<Events extends HandleEvents>(
+  waypost: Waypost,
+  key: string,
+  options: SharingOptions<Events>,
+): Resource<Events> | undefined {
+  // A feature can report `closed` without ending the resource. We then start a new one.
+  const resource = getResources<Events>(waypost).get(key)
+  if (resource === undefined || resource.state === 'closed' || resource.closed.aborted) {
+    return undefined
+  }
+
+  resource.checkSettings(toComparableSettings(options))
+  return resource
+}
+
+function addResource<Events extends HandleEvents>(
+  waypost: Waypost,
+  key: string,
+  options: SharingOptions<Events>,
+): Resource<Events> {
+  const { title, events = [] } = options
+  const resources = getResources<Events>(waypost)
+  const onReleased = () => {
+    if (resources.get(key) === resource) {
+      resources.delete(key)
+    }
+  }
+
+  const client = getClientHandle(waypost, title)
+  const settings = toComparableSettings(options)
+  const resource = new Resource<Events>({ title, events, settings, client, onReleased })
+  resources.set(key, resource)
+
+  return resource
+}
+
+export interface OpenOptions<Events extends HandleEvents, Instance, Api> extends SharingOptions<Events> {
+  /** Calls with the same key share one instance. Without a key, all calls do. */
+  readonly key?: string | Promise<string>
+  /** The caller's timeout and signal, which apply to opening only. */
+  readonly limits: Pick<CallLimits, 'timeoutMs' | 'signal'>
   /** A handle whose closing also closes the new one, such as the room of an agreement. */
   readonly parent?: Pick<Handle, 'signal' | 'error'> | undefined
   /**
@@ -59,7 +134,7 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
 ): Promise<Api & HandleWithEvents<Events>> {
   const { title, limits, parent } = options
   const { timeoutMs, signal } = limits
-  const call = new OpenCall(getResources<Events>(host), options)
+  const call = new OpenCall(host, options)
 
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
   const timeoutError = () => call.explainTimeout(timeoutMs)
@@ -72,21 +147,18 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
 
 /** One call of `openHandle`. */
 class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
-  readonly #resources: Map<string, Resource<Events>>
+  readonly #waypost: Waypost
   readonly #options: OpenOptions<Events, Instance, Api>
-  readonly #settings: Settings
   readonly #key: Promise<string>
   /** The resource that this call is waiting for, once it knows which. */
   #awaitedResource: Resource<Events> | undefined
 
-  constructor(
-    resources: Map<string, Resource<Events>>,
-    options: OpenOptions<Events, Instance, Api>,
-  ) {
-    this.#resources = resources
+  constructor(host: FeatureHost, options: OpenOptions<Events, Instance, Api>) {
+    this.#waypost = host.waypost
     this.#options = options
-    this.#settings = toComparableSettings(options)
-    this.#key = Promise.resolve(options.key ?? DEFAULT_KEY)
+    this.#key = Promise.resolve(options.key ?? DEFAULT_KEY).then(
+      (key) => `${getFeatureName(host)} ${key}`,
+    )
 
     // A call that is cancelled before `run` never awaits the key. Avoid an unhandled rejection.
     this.#key.catch(() => {})
@@ -100,23 +172,27 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
   /** Adds a handle to the key's resource. The loop repeats if another caller's `create` fails. */
   async run(signal: AbortSignal): Promise<Api & HandleWithEvents<Events>> {
     const key = await this.#key
+    const resources = getResources<Events>(this.#waypost)
 
     for (;;) {
       // `whenReleased` is set once a resource has begun to end. It must finish before we reopen it.
-      while (this.#resources.get(key)?.whenReleased !== undefined) {
-        await this.#resources.get(key)?.whenReleased
+      while (resources.get(key)?.whenReleased !== undefined) {
+        await resources.get(key)?.whenReleased
       }
 
       signal.throwIfAborted()
 
-      const existing = this.#findResource(key)
-      const resource = existing ?? this.#addResource(key)
+      const existing = findResource(this.#waypost, key, this.#options)
+      const resource = existing ?? addResource(this.#waypost, key, this.#options)
       this.#awaitedResource = resource
       const handle = this.#addHandle(resource, signal)
 
       try {
         const instance = await resource.createOnce(() => this.#options.create(resource))
-        return handle.expose(await this.#options.api(instance, handle))
+        const api = await this.#options.api(instance, handle)
+        resource.setState(resource.state, resource.error, true)
+
+        return handle.expose(api)
       } catch (error) {
         // A failure of `create` has ended the resource. If only `api` failed, other handles go on.
         const hasResourceEnded = resource.whenReleased !== undefined
@@ -130,31 +206,6 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
         }
       }
     }
-  }
-
-  /** Returns the resource that earlier calls have opened, and throws if its settings differ. */
-  #findResource(key: string): Resource<Events> | undefined {
-    // A feature can report `closed` without ending the resource. We then start a new one.
-    const resource = this.#resources.get(key)
-    if (resource === undefined || resource.state === 'closed') {
-      return undefined
-    }
-
-    resource.checkSettings(this.#settings)
-    return resource
-  }
-
-  #addResource(key: string): Resource<Events> {
-    const { title, events = [] } = this.#options
-    const onReleased = () => {
-      if (this.#resources.get(key) === resource) {
-        this.#resources.delete(key)
-      }
-    }
-
-    const resource = new Resource<Events>({ title, events, settings: this.#settings, onReleased })
-    this.#resources.set(key, resource)
-    return resource
   }
 
   /** The handle closes if the caller gives up on opening it, or if its parent closes. */
@@ -172,10 +223,7 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
 }
 
 /** Merges both kinds of settings into a form that `===` can compare. */
-function toComparableSettings(options: {
-  settings?: Settings
-  settingsByValue?: Settings
-}): Settings {
+function toComparableSettings(options: Pick<SharingOptions<object>, 'settings' | 'settingsByValue'>): Settings {
   const settings = { ...options.settings }
   for (const [name, value] of Object.entries(options.settingsByValue ?? {})) {
     settings[name] = JSON.stringify(value)

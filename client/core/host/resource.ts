@@ -2,11 +2,10 @@
 // that the application opens under the same key share it (see open-handle.ts).
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { HandleEvents } from '../api.ts'
-import { SharedResource } from '../base/handles.ts'
+import type { HandleEvents, Waypost } from '../api.ts'
+import { delayClose, SharedResource, type Starter } from '../base/handles.ts'
 import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
-import type { FeatureHost } from './feature-host.ts'
 
 /** The options that all handles of a resource must agree on, in a form that `===` can compare. */
 export type Settings = Readonly<Record<string, unknown>>
@@ -15,6 +14,7 @@ interface ResourceOptions<Events> {
   readonly title: string
   readonly events: readonly (keyof Events & string)[]
   readonly settings: Settings
+  readonly client: Starter
   onReleased(): void
 }
 
@@ -23,20 +23,17 @@ interface ResourceOptions<Events> {
  * also ends when its last handle closes.
  */
 export class Resource<Events extends HandleEvents> extends SharedResource<Events> {
-  readonly #closing = new AbortController()
-  /** Aborted when the resource ends, with the error that pending work should reject with. */
-  readonly closed: AbortSignal = this.#closing.signal
   /**
    * The feature may set this to clean up at the end. Opening the key again waits for its result.
    */
   onEnd?: (error?: WaypostError) => unknown
-  /** The feature may set this if it can say why opening is taking too long. */
-  timeoutError?: (timeoutMs: number | undefined) => Error
+  /** The feature's own object, if the resource comes from `shareResource`. */
+  instance: unknown
   readonly #settings: Settings
   #creation: Promise<unknown> | undefined
 
-  constructor({ title, events, settings, onReleased }: ResourceOptions<Events>) {
-    super(title, events, (error) => this.#release(error, onReleased))
+  constructor({ title, events, settings, client, onReleased }: ResourceOptions<Events>) {
+    super(title, events, (error) => this.#release(error, onReleased), client)
     this.#settings = settings
   }
 
@@ -65,8 +62,6 @@ export class Resource<Events extends HandleEvents> extends SharedResource<Events
   }
 
   async #release(error: WaypostError | undefined, onReleased: () => void): Promise<void> {
-    this.#closing.abort(this.closedError(error))
-
     try {
       await this.onEnd?.(error)
     } finally {
@@ -75,23 +70,22 @@ export class Resource<Events extends HandleEvents> extends SharedResource<Events
   }
 }
 
-/** Returns a feature's resources by key. Each of them stays listed until it has been released. */
+/** Returns a client's resources by key. Each of them stays listed until it has been released. */
 export function getResources<Events extends HandleEvents>(
-  host: FeatureHost,
+  waypost: Waypost,
 ): Map<string, Resource<Events>> {
-  return getResourceMap(host) as Map<string, Resource<Events>>
+  return getResourceMap(waypost) as Map<string, Resource<Events>>
 }
 
-const getResourceMap = oncePer((host: FeatureHost) => {
+const getResourceMap = oncePer((waypost: Waypost) => {
   const resources = new Map<string, Pick<Resource<HandleEvents>, 'end'>>()
-  const endAll = () => {
-    const ending = [...resources.values()].map((resource) => resource.end(host.error))
-    return Promise.all(ending)
-  }
 
   // The resources end as soon as the client starts closing, and the client waits until they have.
-  host.signal.addEventListener('abort', endAll)
-  host.onClose(endAll)
+  waypost.signal.addEventListener('abort', () => {
+    for (const resource of [...resources.values()]) {
+      delayClose(waypost, resource.end(waypost.error))
+    }
+  })
 
   return resources
 })

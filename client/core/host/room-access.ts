@@ -1,22 +1,22 @@
 // Gives a feature access to one of the rooms that the application has joined. The feature can list
-// its members, hide some of them from the application, and emit events on the room.
+// its members, hide some of them from the application, and time its events about them.
 //
 // A member is an `Endpoint`: one running client of a peer, such as a tab. A `RoomPeer` is the
 // object that the application sees for it.
 
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, Room, RoomEvents, RoomPeer, Waypost } from '../api.ts'
+import type { Fields, ReadyWaypost, Room, RoomPeer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import type { Listeners } from '../base/listeners.ts'
 import { admitContent } from '../channels/admit-content.ts'
 import { getClient, type WaypostClient } from '../client.ts'
+import { getOpenRoom } from '../room/open-room.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 /** Refers to one stay in a room. It does not follow a later join of the same name. */
 export interface RoomAccess {
   readonly name: string
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   /**
    * The members apart from us, with their rights, including those that the application has not seen
    * yet. Each read returns the current list, which is empty after the room has closed.
@@ -45,7 +45,7 @@ export interface RoomAccess {
    */
   exclude(isExcluded: (member: Endpoint) => boolean): void
   /**
-   * Lets the feature emit a room event from a member, once the application has seen that member
+   * Lets the feature emit an event from a member, once the application has seen that member
    * join. Does nothing if the member lacks the right to send.
    */
   emitFrom(member: Endpoint, emit: EmitCallback): void
@@ -53,11 +53,8 @@ export interface RoomAccess {
   emitAbout(member: Endpoint, emit: EmitCallback): void
 }
 
-/** Emits an event on the room's `listeners`. `peer` is the member as the application sees it. */
-type EmitCallback = (
-  listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>,
-  peer: RoomPeer<Fields>,
-) => void
+/** `peer` is the member as the application sees it. */
+type EmitCallback = (peer: RoomPeer<Fields>) => void
 
 /** Access through the `Room` object that the application has passed to a feature. */
 export interface ApplicationRoom extends RoomAccess {
@@ -67,7 +64,7 @@ export interface ApplicationRoom extends RoomAccess {
 
 /**
  * Returns access to a room that the application passed to a feature. If the argument is not a room,
- * the error message names the function `caller`.
+ * the error message names the function `caller`. Await `whenReady(room, caller)` first.
  *
  * @example
  * const access = getApplicationRoom(room, 'openPoll')
@@ -78,13 +75,9 @@ export function getApplicationRoom(
   room: Pick<Room, 'name' | 'state' | 'signal'>,
   caller: string,
 ): ApplicationRoom {
-  if (typeof room?.name !== 'string' || typeof room.state !== 'string') {
-    throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
-  }
-
-  // After a room has closed, its name may belong to a room that the application has joined since.
-  const client = getClient(room)
-  const view = room.state === 'closed' ? undefined : client.rooms.views.get(room.name)
+  const open = getOpenRoom(room, caller)
+  const client = getClient(open.waypost)
+  const view = room.state === 'closed' ? undefined : open.view
 
   return Object.assign(createRoomAccess(client, room.name, view), { signal: room.signal })
 }
@@ -118,12 +111,12 @@ export function createRoomAccess(
       if (view !== undefined) {
         // Like `afterJoin`, `admitContent` waits for the member's join. It also checks its right.
         const countDrop = () => client.dropped('not-allowed')
-        admitContent(view, member, (peer) => emit(view.shared, peer), countDrop)
+        admitContent(view, member, emit, countDrop)
       }
     },
     emitAbout: (member, emit) => {
       if (view !== undefined) {
-        afterJoin(view, member, (peer) => emit(view.shared, peer))
+        afterJoin(view, member, emit)
       }
     },
   }

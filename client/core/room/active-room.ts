@@ -4,7 +4,7 @@
 // that only features have joined has no view.
 //
 // We have *entered* the room once the edge has listed its members.
-// `state` is `connecting` until then, alternates between `connected` and `reconnecting`, and ends
+// `state` is `loading` until then, alternates between `online` and `offline`, and ends
 // as `closed`. `leave()` does not change it until our last messages have been delivered.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -48,14 +48,14 @@ export interface ActiveRoomOwner extends ClientServices {
 
 /** The application's side of the room. */
 export interface ApplicationView {
-  /** Resolves when the members that were in the room before us are listed. */
-  readonly ready: Promise<void>
   /** Answers the members' requests for keys and lost broadcasts, also while we are leaving. */
   readonly transport: RoomTransport
   /** Receives the events about members and messages, after the links have been updated. */
   onEvent(event: RoomEvent): void
   /** `error` is the cause if the connection has ended although we did not leave the room. */
   stateChanged(state: HandleState, error?: WaypostError): void
+  /** An attempt has failed before we have ever entered the room. The connection tries again. */
+  onJoinFailed(error: WaypostError): void
   /** The socket has closed for good, so nothing more can be sent. */
   onSocketEnded(error: WaypostError): void
 }
@@ -73,7 +73,7 @@ export class ActiveRoom {
   keepsLinksInUse = true
   readonly #credentials: Uint8Array
   readonly #owner: ActiveRoomOwner
-  #state: HandleState = 'connecting'
+  #state: HandleState = 'loading'
   /** Set by `leave()`. Resolves when our last messages have been delivered. */
   #leaving: Promise<void> | undefined
   /** True if the client has joined a room of this name again while we are leaving. */
@@ -159,62 +159,46 @@ export class ActiveRoom {
 
     // This gives the connection the room's address, our proof of the password, and its filter.
     if (password !== undefined) {
-      const code = await loadCode(() => import('./password-filter.ts'))
-      this.#passwordFilter = await code.protectRoom(this, this.#credentials, this.#owner)
+      const retryWhile = () => this.#leaving === undefined
+      const code = await loadCode(() => import('./password-filter.ts'), { retryWhile })
+      this.#passwordFilter = await code.protectRoom({ password, connection }, this.#credentials, this.#owner)
     }
 
     connection.dispatch({ kind: 'start' })
   }
 
-  /** Gives up before we have entered the room. The callers of `waitUntilJoined` get the error. */
-  #fail(error: unknown): void {
+  /** Gives up before we have entered the room. */
+  #fail(error: WaypostError): void {
     this.#entering.reject(error)
-    this.#setState('closed')
     void this.leave()
+    this.#setState('closed', error)
   }
 
   /**
-   * Resolves when we have entered the room, and the view has listed the members. Each caller has
-   * its own timeout and signal. If all of them give up before we have entered, we leave.
+   * Resolves when we have entered the room, for a feature. Each caller has its own timeout and
+   * signal. If all of them give up first, we leave, unless the application is in the room too.
    */
   waitUntilJoined(signal: AbortSignal | undefined, timeoutMs: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     this.#waitingCalls++
 
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
-      if (reason === 'aborted') {
-        const message = `joining '${this.name}' was aborted`
-        reject(new WaypostError(reason, message, { cause: signal?.reason }))
-      } else if (this.#state === 'connected') {
-        // We have entered, but the view still waits for some members' presence. The join succeeds
-        // without them, and each causes a `join` event when its presence arrives.
-        resolve()
-      } else {
-        reject(this.#timeoutError(timeoutMs))
-      }
+      const message = `joining '${this.name}' was aborted`
+      const isAborted = reason === 'aborted'
+      reject(isAborted ? new WaypostError(reason, message, { cause: signal?.reason }) : this.timeoutError(timeoutMs))
 
-      this.#onCallGaveUp()
+      this.#waitingCalls--
+      if (this.#waitingCalls === 0 && this.#state === 'loading' && this.#view === undefined) {
+        void this.leave()
+      }
     })
 
-    void this.#entering.promise
-      .then(() => this.#view?.ready)
-      .then(resolve, reject)
-      .finally(cancelDeadline)
-
+    void this.#entering.promise.then(resolve, reject).finally(cancelDeadline)
     return promise
   }
 
-  #onCallGaveUp(): void {
-    this.#waitingCalls--
-
-    // Once we have entered the room, it is up to the callers to leave it.
-    if (this.#waitingCalls === 0 && this.#state === 'connecting') {
-      void this.leave()
-    }
-  }
-
   /** A join that has timed out was held up either by its password or by the edge. */
-  #timeoutError(timeoutMs: number): WaypostError {
+  timeoutError(timeoutMs: number): WaypostError {
     const { disconnectCause, edge } = this.connection
 
     // We contact the edge only after deriving the password's key. If that left it less than half of
@@ -316,7 +300,7 @@ export class ActiveRoom {
         }
 
         // We can send to a newcomer first, so it is we who offer it a direct connection.
-        const isNewcomer = this.#state !== 'connecting' && member.credentials.length > 0
+        const isNewcomer = this.#state !== 'loading' && member.credentials.length > 0
         return isNewcomer && this.#connectsEveryone ? link.connect() : undefined
       }
 
@@ -360,7 +344,7 @@ export class ActiveRoom {
       }
     }
 
-    this.#setState('connected')
+    this.#setState('online')
     this.#entering.resolve()
   }
 
@@ -371,14 +355,17 @@ export class ActiveRoom {
       link.refreshRelay(this.connection)
     }
 
-    if (this.#state === 'connected') {
-      this.#setState('reconnecting')
+    if (this.#state === 'online') {
+      this.#setState('offline')
     } else {
       // We had not entered yet, so the state stays the same. The view must still learn that the
       // members listed so far are out of reach.
       for (const member of this.members) {
         this.#view?.onEvent({ kind: 'reachChanged', member })
       }
+
+      const { disconnectCause, edge } = this.connection
+      this.#view?.onJoinFailed(errorForEndReason('unreachable', this.name, disconnectCause, edge))
     }
   }
 

@@ -179,7 +179,7 @@ export class MessageGate {
   reportGap(): void {
     const { shared, state } = this.#room
 
-    // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
+    // A gap can occur while the room is loading, before the application has added its listener.
     // We then remember the gap, and `onListener` reports it again.
     const hasListener = [...shared.handles].some(({ listeners }) => listeners.has('missed'))
     this.#hasUnreportedGap = !hasListener

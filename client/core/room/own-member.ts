@@ -8,14 +8,14 @@ import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
-import type { Contact, Fields, HandleState, Room } from '../api.ts'
+import type { Contact, Fields, HandleState, ReadyRoom } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { UpdateCounter } from './client-services.ts'
 
 /** What the application sees as `room.self`. */
-type Snapshot = Room<Fields>['self']
+type Snapshot = ReadyRoom<Fields>['self']
 
 interface PreparedMessage {
   /** The message, with our presence if a recipient may lack it. */
@@ -99,7 +99,7 @@ export class OwnMember {
     const informed = this.#membersWithOurPresence
 
     // We keep track only for messages of normal priority, and only while we are connected.
-    const isTracked = this.#room.state === 'connected' && priority === 'normal'
+    const isTracked = this.#room.state === 'online' && priority === 'normal'
     const isRedundant = isTracked && recipients.every((member) => informed.has(member))
 
     return {

@@ -20,7 +20,7 @@ import type { ClientServices } from './client-services.ts'
 import type { EventFilter, RoomConnection } from './room-connection.ts'
 
 interface ProtectedRoom {
-  readonly password: unknown
+  readonly password: string
   readonly connection: RoomConnection
 }
 
@@ -30,10 +30,6 @@ export async function protectRoom(
   credentials: Uint8Array,
   owner: ClientServices,
 ): Promise<PasswordFilter> {
-  if (typeof password !== 'string' || password === '') {
-    throw new TypeError('join: password must be a non-empty string')
-  }
-
   const subtle = requireSubtle('room passwords')
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
   const filter = new PasswordFilter(connection, owner, key)

@@ -35,8 +35,16 @@ export interface SenderServices extends ClientServices {
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
-/** What sending needs from the room (room-view.ts). */
+/** The room as the application holds it (open-room.ts). */
+interface SendingRoom {
+  readonly name: string
+  readonly shared: ChannelOwner['shared']
+  readonly view: SendingView | undefined
+}
+
+/** What sending needs from the room's view (room-view.ts). */
 export interface SendingView {
+  readonly client: SenderServices
   readonly name: string
   readonly state: HandleState
   /** Creates the error with which calls fail once the room has closed. */
@@ -55,13 +63,22 @@ export interface SendingView {
 export class RoomSender implements ChannelOwner {
   /** The name of the room. */
   readonly room: string
-  readonly #view: SendingView
-  readonly #client: SenderServices
+  readonly shared: ChannelOwner['shared']
+  readonly #room: SendingRoom
 
-  constructor(view: SendingView, client: SenderServices) {
-    this.room = view.name
-    this.#view = view
-    this.#client = client
+  constructor(room: SendingRoom) {
+    this.room = room.name
+    this.shared = room.shared
+    this.#room = room
+  }
+
+  /** The channels make their calls only once the room is ready. */
+  get #view(): SendingView {
+    return this.#room.view as SendingView
+  }
+
+  get #client(): SenderServices {
+    return this.#view.client
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
@@ -179,7 +196,7 @@ export class RoomSender implements ChannelOwner {
 
     // While we are reconnecting, an empty list does not mean that the room is empty.
     const { current } = this.#view.members
-    const knowsMembers = current.length > 0 || this.#view.state === 'connected'
+    const knowsMembers = current.length > 0 || this.#view.state === 'online'
     return knowsMembers ? current : undefined
   }
 

@@ -16,10 +16,10 @@ import {
 import type { Fields, HandleState, Room, RoomEvents, RoomHost, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import { SharedResource } from '../base/handles.ts'
+import type { SharedResource } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
-import { Channels } from '../channels/channels.ts'
+import type { Channels } from '../channels/channels.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import type { UpdateCounter } from './client-services.ts'
 import { HostTracker } from './host-tracker.ts'
@@ -28,12 +28,14 @@ import { MemberTracker } from './member-tracker.ts'
 import { MessageGate } from './message-gate.ts'
 import { OwnMember } from './own-member.ts'
 import type { RoomConnection } from './room-connection.ts'
-import { type HandleClient, ROOM_EVENTS } from './room-handle.ts'
-import { RoomSender, type SenderServices } from './room-sender.ts'
+import type { SenderServices } from './room-sender.ts'
 import { RoomTransport } from './room-transport.ts'
 import { sendDatagram } from './sending.ts'
 
-export interface ViewServices extends HandleClient, SenderServices, UpdateCounter {}
+export interface ViewServices extends SenderServices, UpdateCounter {}
+
+/** What the application has had since before the client was ready (open-room.ts). */
+type ApplicationParts = Pick<RoomView, 'shared' | 'channels'>
 
 type Input = MembershipInput<IncomingItem>
 type Effect = MembershipEffect<IncomingItem>
@@ -43,7 +45,7 @@ export class RoomView implements ApplicationView {
   /** Joins and leaves the room, and calls this view with the events of `connection`. */
   readonly activeRoom: ActiveRoom
   readonly connection: RoomConnection
-  /** Passes state and events to the `Room` objects that `join()` has returned. */
+  /** Passes state and events to the `Room` objects that the application holds. */
   readonly shared: SharedResource<RoomEvents<Fields>>
 
   // Who is in the room. The tracker keeps all other parts informed of that.
@@ -52,19 +54,17 @@ export class RoomView implements ApplicationView {
   readonly tracker: MemberTracker
   readonly hostTracker: HostTracker
 
-  // Messages go out through `sender` and `transport`, and come in through `transport` and `gate`.
+  // Messages go out through `transport`, and come in through `transport` and `gate`.
   readonly channels: Channels<RoomPeer<Fields>>
-  readonly sender: RoomSender
   readonly transport: RoomTransport
   readonly gate: MessageGate
 
   /** The state as the parts see it. The application sees `shared.state`, which changes last. */
-  state: HandleState = 'connecting'
+  state: HandleState = 'loading'
   /** The members whose key is not the one known for their user. ../host/impostors.ts sets it. */
   unapproved: Room['unapproved'] = []
 
-  readonly #client: ViewServices
-  readonly #ready = Promise.withResolvers<void>()
+  readonly client: ViewServices
   readonly #machine = new MembershipMachine<IncomingItem>()
   readonly #runner = new MachineRunner<Input, Effect>(this.#machine, (effect) =>
     this.#perform(effect),
@@ -74,15 +74,17 @@ export class RoomView implements ApplicationView {
    * it sends our presence, so several changes in a row result in one message.
    */
   readonly #scheduleEndOfTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
+
   /** `stay` tells this join from the client's others. */
-  constructor(activeRoom: ActiveRoom, client: ViewServices, presence: Fields, stay: number) {
+  constructor(activeRoom: ActiveRoom, client: ViewServices, { shared, channels }: ApplicationParts, presence: Fields, stay: number) {
     const { name, connection } = activeRoom
     const { identity } = client.parts
     this.name = name
     this.activeRoom = activeRoom
     this.connection = connection
-    this.#client = client
-    this.shared = new SharedResource(`the room '${name}'`, ROOM_EVENTS, () => this.close())
+    this.client = client
+    this.shared = shared
+    this.channels = channels
 
     this.self = new OwnMember(identity, connection.machine.roster, this, client)
     this.members = new MemberList(client.links, this.#machine)
@@ -92,21 +94,25 @@ export class RoomView implements ApplicationView {
       presenceOf: (connectionId) => this.#presenceOf(connectionId),
     })
 
-    this.sender = new RoomSender(this, client)
-    this.channels = new Channels(this.sender)
     this.gate = new MessageGate(this, client, this.#machine)
     this.transport = new RoomTransport(this, client, stay)
 
-    this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.self.changePresence(presence)
+
+    // If we have entered, and lack only some members' presence, a timeout need not fail the join.
+    shared.timeoutError = (timeoutMs = 0) =>
+      this.state === 'online' ? void this.#becomeReady() : activeRoom.timeoutError(timeoutMs)
   }
 
-  /**
-   * Resolves when the members that were here before us are listed, or when we have stopped waiting
-   * for their presence. `join()` waits for this.
-   */
-  get ready(): Promise<void> {
-    return this.#ready.promise
+  /** The members that were here before us are listed, or we have stopped waiting for them. */
+  #becomeReady(): void {
+    if (this.state !== 'closed') {
+      this.shared.setState(this.state, undefined, true)
+    }
+  }
+
+  onJoinFailed(error: WaypostError): void {
+    this.shared.setFailure(error)
   }
 
   /** Returns the time on the edge's clock. */
@@ -151,7 +157,7 @@ export class RoomView implements ApplicationView {
       this.transport.receiveFromEdge(member, payload)
     }
 
-    // `join()` waits longer for the presence of a member that is busy setting up its link to us.
+    // `ready` waits longer for the presence of a member that is busy setting up its link to us.
     if (frameKind === 'relay' && this.#machine.isAwaited(member.connectionId)) {
       this.dispatch({ kind: 'signOfLife', member: member.connectionId })
     }
@@ -167,7 +173,7 @@ export class RoomView implements ApplicationView {
 
     if (state === 'closed') {
       this.#onClosed(this.shared.closedError(error))
-    } else if (state === 'connected') {
+    } else if (state === 'online') {
       this.#onConnected()
     } else {
       this.#onSocketLost()
@@ -178,8 +184,10 @@ export class RoomView implements ApplicationView {
     }
 
     // A listener of the events above may have closed the room in the meantime.
-    if (state === this.state) {
-      this.shared.setState(state, error)
+    if (state === 'closed') {
+      void this.shared.end(error)
+    } else if (state === this.state && this.shared.isReady) {
+      this.shared.setState(state)
     }
   }
 
@@ -214,7 +222,7 @@ export class RoomView implements ApplicationView {
       if (this.members.isReachable(member)) {
         this.transport
           .sendUnordered(member, bytes, { priority: 'critical' })
-          .catch(() => this.#client.dropped('resignation-unsent'))
+          .catch(() => this.client.dropped('resignation-unsent'))
       }
     }
   }
@@ -244,7 +252,6 @@ export class RoomView implements ApplicationView {
   updatePresence(changes: Fields): void {
     this.self.changePresence(changes)
     this.dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#countOtherSenders() })
-    this.shared.emit('presence', this.self.presence)
   }
 
   broadcast(data: Uint8Array): void {
@@ -261,7 +268,7 @@ export class RoomView implements ApplicationView {
     const { presenceVersion: version, presence } = this.self
     const bytes = encodeMessage(this.name, { kind: 'presence', version, presence })
     if (as === 'datagram') {
-      return sendDatagram(this.#client.links, entry.member, bytes)
+      return sendDatagram(this.client.links, entry.member, bytes)
     }
 
     const settle = (isDelivered: boolean) => {
@@ -287,7 +294,8 @@ export class RoomView implements ApplicationView {
   #perform(effect: Effect): void {
     switch (effect.kind) {
       case 'ready':
-        return this.#ready.resolve()
+        // The messages that have been waiting are sent then, which must not interrupt the machine.
+        return queueMicrotask(() => this.#becomeReady())
       case 'release':
         // The machine has stopped holding this message, so we treat it as if it had just arrived.
         return this.gate.admit(effect.message)
@@ -297,13 +305,13 @@ export class RoomView implements ApplicationView {
         return this.transport.publishPresence(this.self.presenceVersion, this.self.presence)
       case 'sendDatagrams':
         for (const member of this.members.current) {
-          sendDatagram(this.#client.links, member, effect.data)
+          sendDatagram(this.client.links, member, effect.data)
         }
         return
       case 'sendUnreliableFrame':
         return this.transport.sendUnreliable(effect.data)
       case 'dropUnreliable':
-        return this.#client.dropped('rate-limited')
+        return this.client.dropped('rate-limited')
       default:
         return this.#performForMember(effect)
     }
@@ -376,9 +384,8 @@ export class RoomView implements ApplicationView {
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
     this.transport.stopReceiving()
-    this.#ready.reject(error)
     this.channels.close(error)
-    this.#client.features?.membersChanged()
+    this.client.features?.membersChanged()
   }
 
   /** Called by `activeRoom` when the socket has closed for good, so nothing more can be sent. */

@@ -31,7 +31,7 @@ export function setSendDeadline(
     }
 
     const isJoined = connection.machine.state === 'joined'
-    const explanation = isJoined ? '' : ', because the room is reconnecting'
+    const explanation = isJoined ? '' : ', because the room is offline'
     const problem = `nobody confirmed the message within ${timeoutMs} ms${explanation}; it may still arrive`
     giveUp(new WaypostError(reason, problem))
   })

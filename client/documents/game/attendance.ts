@@ -51,7 +51,7 @@ export function keepHostInformed(table: Table): void {
 export async function informHost(table: Table): Promise<void> {
   const { room, document, attendance } = table
   const { host } = room
-  if (host.isSelf || room.state !== 'connected' || isReadOnly(table)) {
+  if (host.isSelf || room.state !== 'online' || isReadOnly(table)) {
     return
   }
 
@@ -59,7 +59,7 @@ export async function informHost(table: Table): Promise<void> {
     const channel = room.channel<boolean>(JOINED_CHANNEL)
     await channel.send(attendance.isWatching, { to: host, signal: document.signal })
   } catch (error) {
-    const willBeRepeated = room.host !== host || room.state !== 'connected'
+    const willBeRepeated = room.host !== host || room.state !== 'online'
     if (!willBeRepeated && !document.signal.aborted) {
       throw error
     }

@@ -36,7 +36,7 @@ import {
 /** How long `leave()` waits for the host to free the seat. After that, it leaves anyway. */
 const LEAVE_WAIT_MS = 1_000
 
-type OpenDocument = (options: CallOptions) => Promise<SharedDocument>
+type OpenDocument = () => SharedDocument
 
 export async function startGame(room: Table['room'], rules: Rules, openDocument: OpenDocument) {
   const access = getApplicationRoom(room, 'joinGame')
@@ -50,7 +50,7 @@ export async function startGame(room: Table['room'], rules: Rules, openDocument:
   const limits = { timeoutMs, signal: rules.signal, closed: room.signal, timeoutError }
 
   return within('joinGame', limits, async (signal) => {
-    const document = await openDocument({ signal, timeoutMs })
+    const document = openDocument()
 
     try {
       const stored: Table['stored'] = hostMap(document, GAME_NAME, room)

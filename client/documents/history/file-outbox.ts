@@ -194,7 +194,7 @@ export class FileOutbox {
       return
     }
 
-    const wasConnected = this.#document.state === 'connected'
+    const wasConnected = this.#document.state === 'online'
 
     try {
       await this.#queue.upload(message, signal, (fraction) => this.#setProgress(message, fraction))

@@ -1,6 +1,7 @@
 // The tasks with which an always-on peer (peer.ts) takes part in the network: it stays in rooms and
 // topics, and serves as a hop. tasks.ts starts each task, and starts it again when it is over.
 
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { getFeatureHost, meet, type Waypost } from '../../core/index.ts'
 import { requireDht } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
@@ -14,7 +15,7 @@ interface PasswordOption {
 
 export function roomTask(waypost: Waypost, name: string, joinOptions: PasswordOption): Task {
   const start = async () => {
-    const room = await waypost.join(name, joinOptions)
+    const room = await waypost.room(name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS }).ready
     return { check: () => checkState(room), stop: room.close }
   }
 
@@ -23,7 +24,7 @@ export function roomTask(waypost: Waypost, name: string, joinOptions: PasswordOp
 
 export function topicTask(waypost: Waypost, name: string, joinOptions: PasswordOption): Task {
   const start = async () => {
-    const topic = await openTopic(waypost, name, joinOptions)
+    const topic = await openTopic(waypost, name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS }).ready
     topic.on('message', () => {}) // Without a listener, messages would be buffered.
     return { check: () => checkState(topic), stop: () => topic.close() }
   }

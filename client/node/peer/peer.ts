@@ -5,7 +5,7 @@
 
 import { configure } from '../../connections/index.ts'
 import { getFeatureHost, type Waypost } from '../../core/index.ts'
-import { connect } from '../index.ts'
+import { createClient } from '../index.ts'
 import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
 import { downloadRoomTask, hopTask, roomTask, topicTask } from './network-tasks.ts'
@@ -29,7 +29,7 @@ export async function startPeer(
 
   const { diskMb = DISK_MB, admins = [], log = () => {} } = options
 
-  const waypost = await connect(edge, { identity: 'peer', ...withoutPeerOptions(options) })
+  const waypost = await createClient({ edge, identity: 'peer', ...withoutPeerOptions(options) }).ready
   try {
     await limitBandwidth(waypost, options)
 

@@ -13,10 +13,10 @@ import { decode, encode, u32 } from '../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type BackendHost, readValue } from '../../../protocol/server/backend-host.ts'
 import { BACKEND_SETTINGS } from '../../../protocol/server/settings.ts'
-import type { Waypost } from '../../core/index.ts'
+import type { ReadyWaypost } from '../../core/index.ts'
 import { openSuite } from '../../core/internals.ts'
-import { connectHosted } from '../../hosted.ts'
-import { mail } from '../../mail/index.ts'
+import { createHostedClient } from '../../hosted.ts'
+import { openMail } from '../../mail/index.ts'
 import { localNetwork } from './local-network.ts'
 import { ObjectRows } from './object-rows.ts'
 
@@ -31,17 +31,19 @@ const ERASED_PER_BATCH = 8
 /** Sorts after every key in the store. */
 const END_OF_KEYS = '~'
 
-export async function connectBackend(host: BackendHost): Promise<Waypost> {
+export async function connectBackend(host: BackendHost): Promise<ReadyWaypost> {
   const isReplacing = isReplacementDue(host)
-  const waypost = await connectHosted({
+  const client = createHostedClient({
     ...localNetwork(host.env),
     edge: new URL(LOCAL_ORIGIN),
     network: host.network,
-    features: [mail],
     rows: new ObjectRows(host.store),
     secret: await deriveSecret(host),
     replace: isReplacing ? { identity: true } : undefined,
-  }).catch(explainRefusal)
+  })
+
+  openMail(client)
+  const waypost = await client.ready.catch(explainRefusal)
 
   if (isReplacing) {
     host.store.write(new Map([[ENROLLED_VERSION_KEY, encode(u32, keyVersion(host))]]))

@@ -5,9 +5,10 @@
 // The *backend* is the Durable Object that acts for the application's server.
 
 import { sleep } from '../../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
-import { getFeatureHost, nowMs, type Room, type Waypost } from '../../core/index.ts'
+import { getFeatureHost, nowMs, type ReadyRoom, type ReadyWaypost } from '../../core/index.ts'
 import { openRoomLog, type RoomDocumentLog } from '../../documents/room-admin.ts'
 import type { MailStatus } from '../../mail/index.ts'
 import { connectBackend } from './backend-identity.ts'
@@ -28,8 +29,8 @@ const MAIL_WAIT_MS = 20_000
 const MAIL_POLL_MS = 100
 
 export class BackendSession {
-  readonly waypost: Waypost
-  readonly rooms: IdlePool<Room>
+  readonly waypost: ReadyWaypost
+  readonly rooms: IdlePool<ReadyRoom>
   /** The documents of rooms, by the name of the room. */
   readonly documents: IdlePool<RoomDocumentLog>
   #isClosed = false
@@ -38,13 +39,13 @@ export class BackendSession {
     return new BackendSession(await connectBackend(host))
   }
 
-  private constructor(waypost: Waypost) {
+  private constructor(waypost: ReadyWaypost) {
     const { report } = getFeatureHost(waypost, 'server')
     this.waypost = waypost
 
-    this.rooms = new IdlePool<Room>({
+    this.rooms = new IdlePool<ReadyRoom>({
       idleMs: ROOM_IDLE_MS,
-      open: (name) => waypost.join(name),
+      open: (name) => waypost.room(name, { timeoutMs: DEFAULT_TIMEOUT_MS }).ready,
       isUsable: (room) => room.state !== 'closed',
       close: (room) => room.close(),
       onCloseError: report.failure('leaving a room'),

@@ -1,12 +1,9 @@
-// Turns a document's password into the *seed*, the secret from which all users of that password
-// derive the document's id and keys.
+// Turns a room's password into the *seed*, the secret from which all users of that password derive
+// the id and the keys of the room's document.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
-
-/** A document's name, or the room whose document it is. */
-export type PasswordScope = string | { readonly room: string }
 
 /** The result of `crypto.randomUUID()`, by itself or as `location.hash`. */
 const RANDOM_UUID = /^#?[\da-f]{8}-[\da-f]{4}-4[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/
@@ -15,10 +12,10 @@ const RANDOM_UUID = /^#?[\da-f]{8}-[\da-f]{4}-4[\da-f]{3}-[89ab][\da-f]{3}-[\da-
 export function passwordSeed(
   subtle: Subtle,
   network: string,
-  scope: PasswordScope,
+  room: string,
   password: string,
 ): Promise<Uint8Array> {
-  const salt = utf8(`waypost/1 document password${JSON.stringify([network, scope])}`)
+  const salt = utf8(`waypost/1 document password${JSON.stringify([network, { room }])}`)
   return passphraseKey(subtle, password, salt)
 }
 

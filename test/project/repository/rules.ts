@@ -155,7 +155,7 @@ interface Location {
   readonly layer: string
   /**
    * `core` or a feature name. Undefined for the files that assemble a layer, such as
-   * client/connect.ts.
+   * client/create-client.ts.
    */
   readonly part: string | undefined
   readonly rest: string
@@ -270,7 +270,7 @@ const CORE_LAYERS = [
   'identity',
   'edge',
   'client-parts.ts',
-  'connect-options.ts',
+  'client-options.ts',
   'webrtc',
   'link',
   'tracer.ts',
@@ -284,6 +284,7 @@ const CORE_LAYERS = [
   'client-sender.ts',
   'incoming.ts',
   'client.ts',
+  'client-handle.ts',
   'debug-log.ts',
   'host',
   'doctor',

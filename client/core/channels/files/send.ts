@@ -143,7 +143,7 @@ function requireEveryone(owner: TransferOwner): readonly Endpoint[] {
   if (members === undefined) {
     const problem = `the room '${owner.room}' is reconnecting, so we do not know who is in it`
     throw new WaypostError('edge-unreachable', problem, {
-      hint: "Send it again when `room.state` is 'connected'.",
+      hint: "Send it again when `room.state` is 'online'.",
     })
   }
 

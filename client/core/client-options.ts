@@ -3,12 +3,12 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
-import type { ConnectOptions } from './api.ts'
+import type { ClientOptions } from './api.ts'
 import { checkOptions } from './base/options.ts'
-import type { ClientOptions } from './client-parts.ts'
+import type { ClientSettings } from './client-parts.ts'
 
-export const CONNECT_OPTIONS = [
-  'features',
+export const CLIENT_OPTIONS = [
+  'edge',
   'network',
   'relayOnly',
   'identity',
@@ -16,18 +16,19 @@ export const CONNECT_OPTIONS = [
   'auth',
   'replace',
   'iceServers',
+  'timeoutMs',
   'signal',
   'traceparent',
   'debug',
 ] as const
 
 /** These are allowed only together with `auth`. `waypost/node` sets `directory`. */
-const LOGIN_OPTIONS = ['secret', 'onSignedOut', 'directory']
+export const LOGIN_OPTIONS = ['userId', 'secret', 'onSignedOut', 'directory']
 
 export interface ParsedOptions {
   readonly urls: readonly URL[]
   /** The options that the client keeps, with their defaults. */
-  readonly settings: ClientOptions
+  readonly settings: ClientSettings
 }
 
 /** Checks the APIs that a runtime is most likely to lack. docs/browsers.md lists the versions. */
@@ -48,42 +49,48 @@ export function checkPlatform(): void {
 }
 
 /** Throws if an argument is invalid. */
-export function parseOptions(
-  edge: string | readonly string[],
-  options: ConnectOptions,
-): ParsedOptions {
+export function parseOptions(options: ClientOptions): ParsedOptions {
+  if (typeof options !== 'object') {
+    throw new TypeError("createClient: expected options, such as { edge: '/edge' }")
+  }
+
   // A caller without types may pass null, which `checkOptions` then rejects.
   const hasLogin = Boolean(options?.auth)
-  checkOptions('connect', options, [...CONNECT_OPTIONS, ...(hasLogin ? LOGIN_OPTIONS : [])])
+  checkOptions('createClient', options, [...CLIENT_OPTIONS, ...(hasLogin ? LOGIN_OPTIONS : [])])
 
-  const { network = DEFAULT_NETWORK, relayOnly = false, features = [] } = options
+  const { edge, network = DEFAULT_NETWORK, relayOnly = false } = options
   if (typeof network !== 'string') {
-    throw new TypeError('connect: network must be a string')
+    throw new TypeError('createClient: network must be a string')
   }
 
   if (!isNetworkName(network)) {
-    throw new RangeError(`connect: network is not well formed: ${JSON.stringify(network)}`)
+    throw new RangeError(`createClient: network is not well formed: ${JSON.stringify(network)}`)
   }
 
   if (options.replace && !options.identity && !hasLogin) {
-    throw new TypeError('connect: replace needs an identity')
+    throw new TypeError('createClient: replace needs an identity')
   }
 
   if (typeof relayOnly !== 'boolean') {
-    throw new TypeError('connect: relayOnly must be a boolean')
+    throw new TypeError('createClient: relayOnly must be a boolean')
   }
 
   if (options.traceparent !== undefined && typeof options.traceparent !== 'function') {
-    throw new TypeError('connect: traceparent must be a function')
+    throw new TypeError('createClient: traceparent must be a function')
   }
 
-  if (!Array.isArray(features) || features.some((feature) => typeof feature?.load !== 'function')) {
-    throw new TypeError('connect: features must be an array of imported features, such as [mail]')
+  if (options.onSignedOut !== undefined && typeof options.onSignedOut !== 'function') {
+    throw new TypeError('createClient: onSignedOut must be a function')
+  }
+
+  // An app whose session is still loading must not start as whoever was here last.
+  if ('userId' in options && (typeof options.userId !== 'string' || options.userId === '')) {
+    throw new TypeError('createClient: userId must be a non-empty string, or be left out')
   }
 
   const urls = [edge].flat().map((address) => parseEdgeUrl(address))
   if (urls.length === 0) {
-    throw new TypeError('connect: the list of edges is empty')
+    throw new TypeError('createClient: the list of edges is empty')
   }
 
   const { traceparent, replace } = options
@@ -102,20 +109,20 @@ function findDirectDisabledReason(relayOnly: boolean): DeclineReason | undefined
 }
 
 function parseEdgeUrl(edge: string): URL {
-  let url: URL
-  try {
-    // In a browser, the edge's URL may be relative to the page.
-    url = new URL(edge, typeof location === 'undefined' ? undefined : location.href)
-  } catch {
-    throw new TypeError(`connect: the edge must be a URL, not ${JSON.stringify(edge)}`)
+  // In a browser, the edge's URL may be relative to the page.
+  const base = globalThis.location?.href
+  if (edge === undefined || !URL.canParse(edge, base)) {
+    throw new TypeError(`createClient: the edge must be a URL, not ${JSON.stringify(edge)}`)
   }
 
+  const url = new URL(edge, base)
+
   if (url.protocol !== 'https:' && url.protocol !== 'http:') {
-    throw new TypeError('connect: the edge must be an https: or http: URL')
+    throw new TypeError('createClient: the edge must be an https: or http: URL')
   }
 
   if (url.username !== '' || url.password !== '') {
-    throw new TypeError("connect: the edge's URL must not contain a user name or password")
+    throw new TypeError("createClient: the edge's URL must not contain a user name or password")
   }
 
   if (!url.pathname.endsWith('/')) {

@@ -1,27 +1,22 @@
-// The options and the result of `connect()`.
+// The options of `createClient()`.
 
-import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Waypost } from './client.ts'
-import type { CallOptions } from './handles.ts'
+import type { HandleOptions } from './handles.ts'
 import type { IdentitySecret } from './identities.ts'
-import type { JoinArguments, Room } from './rooms.ts'
 
-/** The options of `connect()`. */
-export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
+/** The options of `createClient()`. */
+export interface ClientOptions extends HandleOptions {
   /**
-   * The features that this client runs: `mail`, `calls`, `failover`, `peerExchange` and
-   * `connections`. The checks of users, keys and logins are not among them, because they always
-   * run.
+   * The URL of your edge, which in a browser may be relative to the page.
+   *
+   * With a list, even of one URL, the client fails over: it switches to the next edge when its own
+   * fails or is drained, or to one that its edge has named as a fallback, and returns afterwards.
    *
    * @example
-   * import { connect } from 'waypost'
-   * import { calls } from 'waypost/calls'
-   * import { mail } from 'waypost/mail'
-   *
-   * const waypost = await connect('/edge', { identity: 'ada', features: [mail, calls] })
+   * createClient({ edge: '/edge' })
+   * createClient({ edge: ['https://one.example/edge', 'https://two.example/edge'] })
    */
-  readonly features?: readonly Feature[]
+  readonly edge: string | readonly string[]
   /**
    * Peers in different networks cannot see or reach each other. The default network is named
    * 'default'. Any other name must be that of the token, or on an open edge be listed in the
@@ -33,12 +28,12 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * tokens and identity from there, so this replaces `token` and `identity`. If your server needs
    * more than the page's cookies, pass a function that sends the request.
    *
-   * If nobody is logged in, `connect()` rejects with `signed-out`. An open client closes with the
-   * same code when its login ends.
+   * The client closes with `signed-out` if nobody is logged in, and when its login ends.
    *
    * @example
-   * connect('/edge', { auth: '/api/waypost' })
-   * connect('/edge', {
+   * createClient({ edge: '/edge', auth: '/api/waypost' })
+   * createClient({
+   *   edge: '/edge',
    *   auth: (init) =>
    *     fetch('/api/waypost', { ...init, headers: { ...init.headers, Authorization: env.JWT } }),
    * })
@@ -52,11 +47,17 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
         readonly signal: AbortSignal
       }) => Response | Promise<Response>)
   /**
+   * With `auth`, the user whom your app has logged in. The client then never starts as anyone else,
+   * not even offline, and closes with `signed-out` if your login handler names another user. When
+   * your app's user changes, close the client and create a new one. `WaypostProvider` does that.
+   */
+  readonly userId?: string
+  /**
    * With `auth`, is called when the user has to log in: if nobody is logged in at the start, or
-   * when the login ends, here or in another tab. Show your login form, and connect again after it.
+   * when the login ends, here or in another tab. Show your login form, and create a new client.
    *
    * @example
-   * connect('/edge', { auth: '/api/waypost', onSignedOut: () => location.assign('/login') })
+   * createClient({ edge: '/edge', auth: '/api/waypost', onSignedOut: () => location.assign('/login') })
    */
   onSignedOut?(error: WaypostError): void
   /**
@@ -64,7 +65,8 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * called once per device. `isNew` is true if the user has no identity yet.
    *
    * @example
-   * connect('/edge', {
+   * createClient({
+   *   edge: '/edge',
    *   auth: '/api/waypost',
    *   secret: ({ userId, isNew }) => passkeySecret(isNew ? { create: { userName: userId } } : {}),
    * })
@@ -79,7 +81,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * device.
    *
    * @example
-   * connect('/edge', { identity: 'ada' })
+   * createClient({ edge: '/edge', identity: 'ada' })
    */
   readonly identity?:
     | string
@@ -99,7 +101,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * `not-allowed`. Status 401 means that the login has ended, and also sets `status().error`.
    *
    * @example
-   * const waypost = await connect('/edge', { token: () => fetch('/api/token') })
+   * createClient({ edge: '/edge', token: () => fetch('/api/token') })
    */
   token?(room?: string, document?: string): string | Response | Promise<string | Response>
   /**
@@ -127,31 +129,4 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * function. It logs no secrets or messages.
    */
   readonly debug?: boolean | ((line: string) => void)
-}
-
-/**
- * A part of Waypost that runs in the background, and that a page contains only if it imports it.
- * Pass it to `connect()` in `features`.
- */
-export interface Feature {
-  readonly name: string
-  /** Downloads the feature's code. `connect()` calls this, and then `open` with the new client. */
-  load(): Promise<{ open(waypost: Waypost): void }>
-}
-
-/** The result of `connect()`: a promise of the client, through which you can already join rooms. */
-export interface Connecting<Client extends Waypost = Waypost> extends Promise<Client> {
-  /**
-   * Waits for the client, and joins a room like `waypost.join()`. It also rejects if `connect()`
-   * does. `timeoutMs` and `signal` apply from this call on.
-   *
-   * @example
-   * const connecting = connect('/edge')
-   * const room = await connecting.join('lobby')
-   * const waypost = await connecting
-   */
-  join<Presence extends object = DeclaredPresence>(
-    room: string,
-    ...options: JoinArguments<Presence>
-  ): Promise<Room<Presence>>
 }
