@@ -36,7 +36,7 @@ async function joinWaypost(
     CONCURRENCY,
     async (visitor) => {
       const waypost = stack.use(await visitor.connect(port))
-      const join = () => visitor.does(() => waypost.join(crypto.randomUUID()))
+      const join = () => visitor.does(() => waypost.room(crypto.randomUUID()).ready)
 
       // The first join also gets the client its pass.
       if (!isNewVisitor) {

@@ -2,7 +2,7 @@
 // which message to wait for.
 
 import { performance } from 'node:perf_hooks'
-import type { Room } from '../client/index.ts'
+import type { ReadyRoom } from '../client/index.ts'
 import { sleep, systemMs } from './benchmark.ts'
 import type { CrowdRequest } from './scaling.ts'
 import { Visitor } from './visitors.ts'
@@ -17,7 +17,7 @@ const IDLE_CHECK_MS = 10
 const IDLE_CHECKS_MAX = 200
 
 const [port, room = ''] = process.argv.slice(2)
-const members: Room[] = []
+const members: ReadyRoom[] = []
 const deliveries = new Map<string, { receivers: number } & PromiseWithResolvers<number>>()
 
 function deliveryOf(text: string) {
@@ -32,7 +32,9 @@ async function addMember(): Promise<void> {
   const visitor = new Visitor()
   const waypost = await visitor.connect(Number(port), {})
   const presence = { name: `Member ${members.length}` }
-  const joined = await visitor.does(() => waypost.join(room, { presence, timeoutMs: JOIN_MS_MAX }))
+  const joined = await visitor.does(
+    () => waypost.room(room, { presence, timeoutMs: JOIN_MS_MAX }).ready,
+  )
   members.push(joined)
   joined.channel<string>('chat').on('message', (text) => {
     const delivery = deliveryOf(text)

@@ -6,7 +6,7 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { constants, setPriority, totalmem } from 'node:os'
 import { join } from 'node:path'
-import type { Room } from '../client/index.ts'
+import type { ReadyRoom } from '../client/index.ts'
 import {
   type Benchmark,
   inTurns,
@@ -146,7 +146,7 @@ export async function gather(
 }
 
 /** `join()` does not wait for the presence of members that are slow to answer. */
-function seesEveryone(room: Room, size: number): Promise<void> {
+function seesEveryone(room: ReadyRoom, size: number): Promise<void> {
   return new Promise((resolve) => {
     const check = () => {
       if (room.peers.length >= size - 1) {
@@ -180,10 +180,14 @@ async function visit(edge: Workerd, crowd: Crowd, size: number): Promise<Record<
 
   await using waypost = await visitor.connect(edge.port)
   const joined = await measure(async () => {
-    await within(STEP_MS_MAX, 'seeing all members', seesEveryone(await waypost.join(ROOM), size))
+    await within(
+      STEP_MS_MAX,
+      'seeing all members',
+      seesEveryone(await waypost.room(ROOM).ready, size),
+    )
     return systemMs()
   })
-  const room = await waypost.join(ROOM)
+  const room = await waypost.room(ROOM).ready
   if (room.peers.length !== size - 1) {
     throw new Error(`the room has ${room.peers.length + 1} members instead of ${size}`)
   }

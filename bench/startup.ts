@@ -67,7 +67,7 @@ async function joinCost(
     stack.adopt(await visitor.joinBare(port, room), (socket) => socket.close())
   } else {
     const waypost = stack.use(await visitor.connect(port))
-    await visitor.does(() => waypost.join(room))
+    await visitor.does(() => waypost.room(room).ready)
   }
 
   await sleep(SETTLE_MS)

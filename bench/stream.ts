@@ -33,7 +33,7 @@ declare global {
 async function ours(from: Page, to: Page, port: number, path: Path, room: string, bytes: number) {
   const where = [`http://127.0.0.1:${port}/edge`, room, path === 'relay', bytes] as const
   await to.evaluate(async ([url, name, relayOnly, bytes]) => {
-    const room = await (await sdk.connect(url, { relayOnly })).join(name)
+    const room = await (await sdk.connect(url, { relayOnly })).room(name).ready
     globalThis.arrived = new Promise((resolve) => {
       room.channel('bytes').on('stream', async ({ readable }) => {
         let [left, startedMs] = [bytes, 0]
@@ -59,7 +59,7 @@ async function ours(from: Page, to: Page, port: number, path: Path, room: string
       })
     })
 
-    const room = await waypost.join(name)
+    const room = await waypost.room(name).ready
     await settled
 
     const to = room.peers[0] ?? (await new Promise<Peer>((resolve) => room.on('join', resolve)))

@@ -8,7 +8,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { subscribe } from 'node:diagnostics_channel'
-import type { Waypost } from '../client/index.ts'
+import type { ReadyWaypost } from '../client/index.ts'
 import { connect, type NodeOptions } from '../test/support/relay-client.ts'
 
 /**
@@ -56,7 +56,7 @@ export class Visitor {
   }
 
   /** Connects a real client. Node has no WebRTC, so it uses the relay. */
-  connect(port: number, options?: NodeOptions): Promise<Waypost> {
+  connect(port: number, options?: NodeOptions): Promise<ReadyWaypost> {
     return this.does(() => connect(`http://127.0.0.1:${port}/edge`, options))
   }
 

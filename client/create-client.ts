@@ -41,7 +41,8 @@ export function createClient(
 ): Waypost<LoggedInWaypost>
 export function createClient(options: ClientOptions): Waypost
 export function createClient(options: ClientOptions): Waypost {
-  const isOnDevice = typeof location !== 'undefined' || globalThis.navigator?.product === 'ReactNative'
+  const isOnDevice =
+    typeof location !== 'undefined' || globalThis.navigator?.product === 'ReactNative'
   return isOnDevice ? createAndStart(options) : new ClientHandle(options, keepStarting).api
 }
 
@@ -138,7 +139,8 @@ async function openClient(
   // A login session provides its own network and tokens.
   const { network } = login ?? settings
   const tokens = login?.tokens ?? createTokens?.()
-  const connectAgain = (overrides: object) => startSecondClient(handle, { ...options, ...overrides })
+  const connectAgain = (overrides: object) =>
+    startSecondClient(handle, { ...options, ...overrides })
   const parts = await openParts(
     options.identity,
     { ...settings, network, tokens, connectAgain, login },

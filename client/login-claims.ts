@@ -36,7 +36,9 @@ export async function followClaims(client: WaypostClient, session: LoginSession)
     const stored = await readClaims(storage)
     if (stored === undefined && session.grant === undefined) {
       const askHandler = () => session.request({ action: 'connect' })
-      await keepTrying(askHandler, api.signal, (error) => getClientHandle(api, 'auth').shared.setFailure(error))
+      await keepTrying(askHandler, api.signal, (error) =>
+        getClientHandle(api, 'auth').shared.setFailure(error),
+      )
     }
 
     claims = stored ?? undefined

@@ -53,7 +53,14 @@ export async function startWithLogin(
   open: OpenClient,
 ): Promise<WaypostClient> {
   checkLoginOptions(loginOptions)
-  const { auth, userId: expectedUserId, secret: pageSecret, directory, onSignedOut: _, ...clientOptions } = loginOptions
+  const {
+    auth,
+    userId: expectedUserId,
+    secret: pageSecret,
+    directory,
+    onSignedOut: _,
+    ...clientOptions
+  } = loginOptions
   const isReplacing = clientOptions.replace?.identity === true
 
   // Find out who is logged in.
@@ -62,9 +69,13 @@ export async function startWithLogin(
   const { user, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
   const { network, userId } = user
   if (userId !== (expectedUserId ?? userId)) {
-    throw new WaypostError('signed-out', `the login handler names another user than '${expectedUserId}'`, {
-      hint: 'Pass the same `userId` to the client as to `backend.authorize()`.',
-    })
+    throw new WaypostError(
+      'signed-out',
+      `the login handler names another user than '${expectedUserId}'`,
+      {
+        hint: 'Pass the same `userId` to the client as to `backend.authorize()`.',
+      },
+    )
   }
 
   if (pageSecret !== undefined && firstGrant !== undefined) {

@@ -23,7 +23,8 @@ interface BuiltIn {
   finishStartup?(client: WaypostClient, signal: AbortSignal): Promise<void>
 }
 
-interface Needs extends Pick<ClientOptions, 'debug'> {
+interface Needs {
+  readonly debug?: ClientOptions['debug']
   /** True if the client has a token or a persistent identity. */
   readonly mayHaveUser: boolean
   readonly failsOver?: boolean

@@ -1,7 +1,5 @@
-// Every feature that an application can pass to `connect()`. Test clients have all of them.
+// What switches on each feature that applies to a whole client. Test clients have all of them.
 
-export { connections } from '../client/connections/index.ts'
-export { failover } from '../client/failover.ts'
-export { mail } from '../client/mail/index.ts'
-export { calls } from '../client/media/index.ts'
-export { peerExchange } from '../client/peer-exchange/index.ts'
+export { enableConnections as connections } from '../client/connections/index.ts'
+export { openMail as mail } from '../client/mail/index.ts'
+export { enablePeerExchange as peerExchange } from '../client/peer-exchange/index.ts'

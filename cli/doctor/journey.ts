@@ -14,9 +14,9 @@ import type { Examination, Platform } from '../../client/core/doctor/examination
 import { type CheckState, type Finding, outcomes } from '../../client/core/doctor/finding.ts'
 import { outOfQuota, request } from '../../client/core/doctor/request.ts'
 import { openDht } from '../../client/dht/index.ts'
-import { openDocument } from '../../client/documents/index.ts'
-import { connect, type Waypost } from '../../client/index.ts'
-import { type MailStatus, mail } from '../../client/mail/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
+import { createClient, type ReadyWaypost } from '../../client/index.ts'
+import { type MailStatus, openMail } from '../../client/mail/index.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { duration, milliseconds } from '../../protocol/core/base/format.ts'
 import { findAdminToken, isLocal, tokenOption } from '../admin-api.ts'
@@ -72,7 +72,7 @@ const STEPS: readonly Step[] = [
   {
     title: 'Reopen the document',
     needs: 'Save a document',
-    run: (journey) => journey.reopenDocument(),
+    run: (journey) => journey.reopenPrivateDocument(),
   },
   {
     title: 'Read the DHT record',
@@ -127,9 +127,9 @@ class Journey {
   readonly #directory = mkdtempSync(join(tmpdir(), 'waypost-doctor-'))
 
   /** The clients of the current step, which are closed when it ends. */
-  #stepClients: Waypost[] = []
+  #stepClients: ReadyWaypost[] = []
   /** The client that stays in the room during the silence. */
-  #resident: Waypost | undefined
+  #resident: ReadyWaypost | undefined
   #hasLostRoom = false
   #hasDocument = false
   #inviteUrl = ''
@@ -179,10 +179,10 @@ class Journey {
    */
   async joinRoom(): Promise<Result> {
     const resident = await this.#connect()
-    const room = await resident.join(this.#roomName, LIMITS)
+    const room = await resident.room(this.#roomName, LIMITS).ready
     room.channel(NAME).on('message', (message) => message)
     room.on('change', () => {
-      this.#hasLostRoom ||= room.state !== 'connected'
+      this.#hasLostRoom ||= room.state !== 'online'
     })
 
     this.#resident = this.#stepClients.pop()
@@ -190,11 +190,11 @@ class Journey {
   }
 
   async sendMail(): Promise<Result> {
-    const recipient = await this.#connect('recipient', [mail])
+    const recipient = await this.#connect('recipient', { hasMail: true })
     await waitForMail(recipient, 'The mailbox did not open', ({ state }) => state === 'open')
     await recipient.close()
 
-    const sender = await this.#connect('sender', [mail])
+    const sender = await this.#connect('sender', { hasMail: true })
     const options = { ...LIMITS, to: recipient.id, ttlMs: LIFETIME_MS }
     await sender.channel(NAME).send(this.#content, options)
 
@@ -238,10 +238,10 @@ class Journey {
   // ---- after the silence
 
   async sendMessage(): Promise<Result> {
-    const resident = this.#resident as Waypost
+    const resident = this.#resident as ReadyWaypost
     this.#stepClients.push(resident)
 
-    const room = await (await this.#connect()).join(this.#roomName, LIMITS)
+    const room = await (await this.#connect()).room(this.#roomName, LIMITS).ready
     const reply = await room.channel(NAME).request(this.#content, { ...LIMITS, to: resident.id })
     this.#requireContent(reply)
 
@@ -257,7 +257,7 @@ class Journey {
   }
 
   async receiveMail(): Promise<Result> {
-    const recipient = await this.#connect('recipient', [mail])
+    const recipient = await this.#connect('recipient', { hasMail: true })
     const received: unknown[] = []
     recipient.channel(NAME).on('message', (message) => void received.push(message))
 
@@ -269,7 +269,7 @@ class Journey {
 
   async reopenDocument(): Promise<Result> {
     const reader = await this.#connect()
-    const document = await openDocument(reader, this.#inviteUrl, { ...LIMITS, listed: false })
+    const document = await openDocument(reader, this.#inviteUrl, { ...LIMITS, listed: false }).ready
     await document.sync(LIMITS)
     this.#requireContent(document.doc.getText().toString())
 
@@ -333,24 +333,30 @@ class Journey {
   }
 
   /** Connects a client for the current step. With a name, its identity is persistent. */
-  async #connect(name?: string, features: readonly (typeof mail)[] = []): Promise<Waypost> {
+  async #connect(name?: string, { hasMail = false } = {}): Promise<ReadyWaypost> {
     const { url, network } = this.#platform
     const identity = name === undefined ? undefined : { name, directory: this.#directory }
-    const client = await connect(url.href, {
+    const client = createClient({
+      edge: url.href,
       network,
-      features,
       relayOnly: true,
       ...(identity && { identity }),
       // A client with a token refuses to use an open edge.
       ...(!this.#isOpen && tokenOption(url, network)),
     })
 
-    this.#stepClients.push(client)
-    return client
+    if (hasMail) {
+      openMail(client)
+    }
+
+    const ready = await client.ready
+    this.#stepClients.push(ready)
+    return ready
   }
 
   async #openOwnDocument() {
-    return openDocument(await this.#connect('author'), NAME, { ...LIMITS, listed: false })
+    return openPrivateDocument(await this.#connect('author'), NAME, { ...LIMITS, listed: false })
+      .ready
   }
 
   #requireContent(actual: unknown): void {
@@ -362,7 +368,7 @@ class Journey {
 
 /** Waits for a condition. After the timeout, it throws `problem` with the state of the mailbox. */
 async function waitForMail(
-  client: Waypost,
+  client: ReadyWaypost,
   problem: string,
   isDone: (status: MailStatus) => boolean,
 ): Promise<void> {

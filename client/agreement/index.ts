@@ -16,7 +16,9 @@ import {
   type OpenHandle,
   openHandle,
   type Room,
-  type Waypost, whenReady } from '../core/index.ts'
+  type Waypost,
+  whenReady,
+} from '../core/index.ts'
 import { openSuite } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'

@@ -25,7 +25,9 @@ import {
   type FeatureHost,
   getFeatureHost,
   nowMs,
-  type Waypost, whenReady } from '../core/index.ts'
+  type Waypost,
+  whenReady,
+} from '../core/index.ts'
 import type {
   Attachment,
   AttachmentCallOptions,

@@ -16,7 +16,9 @@ import {
   type OpenHandle,
   openHandle,
   type Resource,
-  type Room, whenReady } from '../core/index.ts'
+  type Room,
+  whenReady,
+} from '../core/index.ts'
 import type { Compute, ComputeEvents, ComputeOptions, NodeWorker } from './api.ts'
 import { Averages } from './averages.ts'
 import { checkCount } from './calls.ts'

@@ -5,7 +5,14 @@
 // Applications use `enableConnections`, `configure` and `hold`. The rest is for other features.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { type Contact, enableFeature, loadCode, type PeerId, type Waypost, whenReady } from '../core/index.ts'
+import {
+  type Contact,
+  enableFeature,
+  loadCode,
+  type PeerId,
+  type Waypost,
+  whenReady,
+} from '../core/index.ts'
 import type { Holder, HolderListener } from './holder.ts'
 import { getLoader } from './loader.ts'
 import type { ConnectionsStatus, HeldLink, Overlay, OverlayListener } from './types.ts'

@@ -121,7 +121,11 @@ export class ClientHandle implements ApplicationSide {
       room: (name: string, options?: RoomOptions<Fields>) => openRoom(this, name, options),
       channel: (name: string, options?: ChannelOptions<never>) => this.channels.open(name, options),
       block: async (peer: string, isBlocked = true) =>
-        setBlockedAndSave(this.#readyClient ?? (await this.#waitForClient('block')), peer, isBlocked),
+        setBlockedAndSave(
+          this.#readyClient ?? (await this.#waitForClient('block')),
+          peer,
+          isBlocked,
+        ),
       signOut: (options?: SignOutOptions) => this.#signOut(options),
       status: () => this.#status,
     }

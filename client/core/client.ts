@@ -95,7 +95,11 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * The core imports no feature, so the caller supplies `startVerifying`. It downloads and starts
    * the code that verifies which key belongs to which user.
    */
-  constructor(parts: ClientParts, application: ApplicationSide, startVerifying: () => Promise<void>) {
+  constructor(
+    parts: ClientParts,
+    application: ApplicationSide,
+    startVerifying: () => Promise<void>,
+  ) {
     this.parts = parts
     this.#application = application
     this.api = application.api

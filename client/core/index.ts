@@ -17,6 +17,7 @@ export type {
   IdentitySecret,
   HandleOptions,
   HandleState,
+  ListenerOptions,
   On,
   Peer,
   PeerId,

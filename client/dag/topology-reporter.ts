@@ -85,8 +85,7 @@ export class TopologyReporter {
     // We call a peer absent only if we can be sure that it has left. If we have blocked it, or have
     // lost the edge, it may well still be there for the others.
     if (endpoints.length === 0) {
-      const isAbsent =
-        this.#dag.state === 'online' && !this.#host.peers.isBlocked(peer as PeerId)
+      const isAbsent = this.#dag.state === 'online' && !this.#host.peers.isBlocked(peer as PeerId)
       return { kind: isAbsent ? 'absent' : 'unreachable' }
     }
 

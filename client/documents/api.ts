@@ -13,6 +13,7 @@ import type {
   Handle,
   HandleEvents,
   HandleOptions,
+  ListenerOptions,
   On,
   PresenceEvents,
   PresenceScope,
@@ -226,7 +227,8 @@ export interface SharedDocument extends Handle {
    * @example
    * notes.on('status', ({ saved }) => console.log(saved === 'edge' ? 'Saved' : 'Saving …'))
    */
-  readonly on: On<DocumentEvents>
+  readonly on: Handle['on'] &
+    ((event: 'status', listener: DocumentEvents['status'], options?: ListenerOptions) => () => void)
 }
 
 /** An earlier version of a shared document, as returned by `versionAt()`. */

@@ -138,7 +138,8 @@ export class ApplicationDocument {
     // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
     // second stage of closing, as we do if the application has never had the content.
     if (document?.hasStoppedSyncing || document?.isErased || document?.problem === 'discarded') {
-      const maySaveEdits = resource.isReady && !document.isErased && document.problem !== 'discarded'
+      const maySaveEdits =
+        resource.isReady && !document.isErased && document.problem !== 'discarded'
       if (maySaveEdits) {
         resource.setState('closed', document.error)
       } else {
@@ -146,7 +147,11 @@ export class ApplicationDocument {
       }
     } else if (resource.isReady || this.#preview !== undefined || document?.hasContent) {
       const isOnline = document?.synced && !this.#isRoomOffline
-      resource.setState(isOnline ? 'online' : 'offline', document?.error ?? this.#previewError, true)
+      resource.setState(
+        isOnline ? 'online' : 'offline',
+        document?.error ?? this.#previewError,
+        true,
+      )
     } else {
       resource.setState('loading', this.#findLoadingError())
     }
@@ -263,7 +268,10 @@ export class ApplicationDocument {
       return
     }
 
-    if (preview.identityId !== waypost.id || formatUrl({ id, room: this.#target.room }) !== this.url) {
+    if (
+      preview.identityId !== waypost.id ||
+      formatUrl({ id, room: this.#target.room }) !== this.url
+    ) {
       throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
         reason: 'identity-replaced',
         hint: 'Open it again, and pass this `doc` to keep the content.',
@@ -382,7 +390,12 @@ export class ApplicationDocument {
       return
     }
 
-    const onUpdate = (_update: unknown, _origin: unknown, _doc: unknown, { local }: Y.Transaction) => {
+    const onUpdate = (
+      _update: unknown,
+      _origin: unknown,
+      _doc: unknown,
+      { local }: Y.Transaction,
+    ) => {
       if (local) {
         doc.off('update', onUpdate)
 

@@ -20,16 +20,21 @@ import {
 } from '../core/index.ts'
 import { delayClose, getOpenHandle, getOpenRoom } from '../core/internals.ts'
 import type {
-  PrivateDocumentEvents,
   DocumentMembers,
   DocumentOptions,
   PrivateDocument,
+  PrivateDocumentEvents,
   PrivateDocumentOptions,
   RoomDocument,
   SharedDocument,
 } from './api.ts'
 import { ApplicationDocument } from './application-document.ts'
-import { checkSettings, type DocumentSettings, type DocumentTarget, parseTarget } from './arguments.ts'
+import {
+  checkSettings,
+  type DocumentSettings,
+  type DocumentTarget,
+  parseTarget,
+} from './arguments.ts'
 import { loadCalls } from './load.ts'
 import { PRESENCE_EVENTS } from './presence.ts'
 import { reportUncaught } from './problems.ts'
@@ -85,7 +90,11 @@ export function createRoomDocument(room: Room, options: DocumentOptions): RoomDo
 }
 
 /** An engine remembers lost edits for `waypost.close()`, but without one we must report them. */
-async function closeWithRoom(source: ApplicationDocument, lifetime: Lifetime, error?: WaypostError) {
+async function closeWithRoom(
+  source: ApplicationDocument,
+  lifetime: Lifetime,
+  error?: WaypostError,
+) {
   await lifetime.close(error)
 
   const loss = source.engine === undefined ? source.takeLoss() : undefined
@@ -115,8 +124,8 @@ export function createPrivateDocument(
 
   const { presence } = source
   for (const event of PRESENCE_EVENTS) {
-    const forward = (value: never) => lifetime.listeners.emit(event, value)
-    lifetime.addCleanup(presence.events.add(event, forward as () => void))
+    const forward = (value: object) => lifetime.listeners.emit(event, value as never)
+    lifetime.addCleanup(presence.events.add(event, forward))
   }
 
   if (options.presence !== undefined) {
@@ -144,17 +153,25 @@ export function createPrivateDocument(
   })
 }
 
-function addHandle(waypost: Waypost, key: string, target: DocumentTarget, settings: DocumentSettings) {
-  const { resource, instance: source } = shareResource<PrivateDocumentEvents, ApplicationDocument>(waypost, {
-    title: 'the document',
-    key: `documents ${key}`,
-    events: target.room === undefined ? ['status', 'members', ...PRESENCE_EVENTS] : ['status'],
+function addHandle(
+  waypost: Waypost,
+  key: string,
+  target: DocumentTarget,
+  settings: DocumentSettings,
+) {
+  const { resource, instance: source } = shareResource<PrivateDocumentEvents, ApplicationDocument>(
+    waypost,
+    {
+      title: 'the document',
+      key: `documents ${key}`,
+      events: target.room === undefined ? ['status', 'members', ...PRESENCE_EVENTS] : ['status'],
 
-    // A later call fails if it passes other values for these options than the first.
-    settings: { version: settings.schema, doc: settings.options.doc },
-    create: (created, predecessor) =>
-      new ApplicationDocument(waypost, target, settings, created, predecessor),
-  })
+      // A later call fails if it passes other values for these options than the first.
+      settings: { version: settings.schema, doc: settings.options.doc },
+      create: (created, predecessor) =>
+        new ApplicationDocument(waypost, target, settings, created, predecessor),
+    },
+  )
 
   const isLaterCall = resource.handles.size > 0
   const lifetime = new OpenHandle(resource)

@@ -10,11 +10,7 @@ import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getExtensions, getReplacement } from '../core/internals.ts'
 import type { DocumentAccess, FoundDocument } from './access-types.ts'
 import type { DocumentTarget } from './arguments.ts'
-import {
-  deriveMemberAccess,
-  derivePasswordSeed,
-  derivePrivateAccess,
-} from './document-access.ts'
+import { deriveMemberAccess, derivePasswordSeed, derivePrivateAccess } from './document-access.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { SUCCESSOR_MARKS } from './storage-keys.ts'
 
@@ -37,7 +33,8 @@ export async function findAccess(
     return findPrivate(host, name)
   }
 
-  const seed = password === undefined ? undefined : await derivePasswordSeed(host, { room, password })
+  const seed =
+    password === undefined ? undefined : await derivePasswordSeed(host, { room, password })
   const { findRoomAccess } = await loadCode(() => import('./room-document.ts'))
   const access = await findRoomAccess(documents, { name: room, password }, { seed })
 

@@ -90,8 +90,8 @@ export function hostMap(
       throw new TypeError('hostMap: a key must be a string')
     }
 
-    const { host } = room
-    if (!host?.isSelf) {
+    const { isSelf, term } = room.host ?? { isSelf: false, term: 0 }
+    if (!isSelf) {
       throw new WaypostError('not-allowed', `hostMap: only the host may write to '${name}'`, {
         hint: 'Check `room.host.isSelf` first, or send the change to `room.host`.',
       })

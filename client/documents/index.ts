@@ -26,7 +26,11 @@ import type {
   PrivateDocumentOptions,
   RoomDocument,
 } from './api.ts'
-import { createPrivateDocument, createRoomDocument, getApplicationDocument } from './document-api.ts'
+import {
+  createPrivateDocument,
+  createRoomDocument,
+  getApplicationDocument,
+} from './document-api.ts'
 import type { Game, GameMove, GameOptions } from './game/api.ts'
 import type { Rules } from './game/table.ts'
 import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
@@ -167,7 +171,12 @@ export async function listDocuments(
   waypost: Waypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  const { result: calls, remaining } = await waitWithin('listDocuments', waypost, options, loadCalls)
+  const { result: calls, remaining } = await waitWithin(
+    'listDocuments',
+    waypost,
+    options,
+    loadCalls,
+  )
   return calls.listDocuments(waypost, remaining)
 }
 
@@ -216,7 +225,12 @@ export async function dismissDocument(
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, remaining } = await waitWithin('dismissDocument', waypost, options, loadCalls)
+  const { result: calls, remaining } = await waitWithin(
+    'dismissDocument',
+    waypost,
+    options,
+    loadCalls,
+  )
   return calls.dismissDocument(waypost, url, remaining)
 }
 
@@ -235,7 +249,12 @@ export async function undeleteDocument(
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, remaining } = await waitWithin('undeleteDocument', waypost, options, loadCalls)
+  const { result: calls, remaining } = await waitWithin(
+    'undeleteDocument',
+    waypost,
+    options,
+    loadCalls,
+  )
   return calls.undeleteDocument(waypost, nameOrUrl, remaining)
 }
 

@@ -101,7 +101,11 @@ export class OpenDocuments {
    * Starts a replica for background work, and waits for the edge if this device does not know yet
    * that we are a member. If it rejects, it has closed the replica.
    */
-  async connect(access: DocumentAccess, replica: Replica, limits?: CallOptions): Promise<SyncedDocument> {
+  async connect(
+    access: DocumentAccess,
+    replica: Replica,
+    limits?: CallOptions,
+  ): Promise<SyncedDocument> {
     const document = await this.start(access, replica)
 
     try {
@@ -119,7 +123,11 @@ export class OpenDocuments {
   }
 
   /** Connects a replica to the edge. If it rejects, it has closed the replica. */
-  async start(access: DocumentAccess, replica: Replica, onClosed?: () => void): Promise<SyncedDocument> {
+  async start(
+    access: DocumentAccess,
+    replica: Replica,
+    onClosed?: () => void,
+  ): Promise<SyncedDocument> {
     const entry: Entry = { id: toBase64url(access.id), replica }
     const discardChannel = this.#openDiscardChannel(entry.id)
     discardChannel?.addEventListener('message', () => void replica.discard())

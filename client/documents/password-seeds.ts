@@ -10,10 +10,7 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
-import {
-  isUnguessable,
-  passwordSeed,
-} from '../../protocol/documents/crypto/password.ts'
+import { isUnguessable, passwordSeed } from '../../protocol/documents/crypto/password.ts'
 import { oncePer, type Waypost } from '../core/index.ts'
 import { type EarlyStorage, requireSubtle } from '../core/internals.ts'
 import { FOLDERS } from './storage-keys.ts'
@@ -27,7 +24,9 @@ export interface RoomPassword {
   readonly password: string
 }
 
-const seedsInMemory = oncePer((_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX))
+const seedsInMemory = oncePer(
+  (_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX),
+)
 
 /** Resolves to the seed from this device's storage, from memory, or from the slow derivation. */
 export async function loadOrDeriveSeed(

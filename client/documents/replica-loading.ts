@@ -65,7 +65,12 @@ export async function loadFromStorage(
 }
 
 /** Saves what the Y.Doc had before we opened it, as if it were a new edit. */
-function saveEarlierEdit(update: Uint8Array, doc: Y.Doc, storedCopy: StoredCopy, membership: Membership): void {
+function saveEarlierEdit(
+  update: Uint8Array,
+  doc: Y.Doc,
+  storedCopy: StoredCopy,
+  membership: Membership,
+): void {
   if (!membership.isReader) {
     storedCopy.addPending(update)
     return

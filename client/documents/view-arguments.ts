@@ -11,9 +11,7 @@ export function checkViewArguments(
 ): Doc {
   const doc = (document as Partial<SharedDocument> | undefined)?.doc ?? (document as Doc)
   if (typeof doc?.getArray !== 'function') {
-    throw new TypeError(
-      `${caller}: the first argument must be a Y.Doc or an open document`,
-    )
+    throw new TypeError(`${caller}: the first argument must be a Y.Doc or an open document`)
   }
 
   if (typeof name !== 'string') {

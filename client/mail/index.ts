@@ -32,7 +32,10 @@ export function openMail(waypost: Waypost): Mail {
 
 async function loadPush(waypost: Waypost, caller: string) {
   openMail(waypost)
-  const [push] = await Promise.all([loadCode(() => import('./push.ts')), whenReady(waypost, caller)])
+  const [push] = await Promise.all([
+    loadCode(() => import('./push.ts')),
+    whenReady(waypost, caller),
+  ])
   return push
 }
 

@@ -8,13 +8,24 @@
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { ListedStream } from '../../protocol/media/signals.ts'
-import { type Endpoint, type FeatureHost, type Fields, type Listeners, type OpenHandle, oncePer, type RoomAccess, type Waypost } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  type Fields,
+  type Listeners,
+  type OpenHandle,
+  oncePer,
+  type RoomAccess,
+  type Waypost,
+} from '../core/index.ts'
 import { getRooms } from '../core/internals.ts'
 import type { CallEvents } from './api.ts'
 import type { Blockage } from './blockage.ts'
 
 /** A client's open handles from `openCall()`, each with the name of its room. */
-export const getCallHandles = oncePer((_: Waypost) => new Map<OpenHandle<CallEvents<Fields>>, string>())
+export const getCallHandles = oncePer(
+  (_: Waypost) => new Map<OpenHandle<CallEvents<Fields>>, string>(),
+)
 
 /** What the endpoint has said about one of its streams. */
 interface StreamDetails {
@@ -138,7 +149,9 @@ export class CallStreams {
 
       // Unlike `emitAbout`, this requires the endpoint to have the right to send.
       room.emitFrom(this.#endpoint, (from) => {
-        const results = this.#listenersIn(room).flatMap((listeners) => listeners.emit('stream', remote.stream, { from, ...info }))
+        const results = this.#listenersIn(room).flatMap((listeners) =>
+          listeners.emit('stream', remote.stream, { from, ...info }),
+        )
         remote.isAnnounced = results.length > 0
       })
     }
@@ -162,7 +175,9 @@ export class CallStreams {
 
       announcedIn.add(name)
       room.emitAbout(this.#endpoint, (peer) => {
-        const results = this.#listenersIn(room).flatMap((listeners) => listeners.emit('blocked', peer, blockage))
+        const results = this.#listenersIn(room).flatMap((listeners) =>
+          listeners.emit('blocked', peer, blockage),
+        )
         if (results.length === 0) {
           announcedIn.delete(name)
         }

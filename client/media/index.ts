@@ -64,7 +64,12 @@ export function openCall<Presence extends object = DeclaredPresence>(
   }
 
   const title = `the call in '${name}'`
-  const resource = new SharedResource<CallEvents<Fields>>(title, ['stream', 'blocked'], () => {}, shared.client)
+  const resource = new SharedResource<CallEvents<Fields>>(
+    title,
+    ['stream', 'blocked'],
+    () => {},
+    shared.client,
+  )
   const handle = new OpenHandle(resource)
   handle.onListener = () => resource.isReady && hasWebRtc() && getCalls(waypost).emitPendingEvents()
 
@@ -72,7 +77,8 @@ export function openCall<Presence extends object = DeclaredPresence>(
   handle.addCleanup(() => getCallHandles(waypost).delete(handle))
 
   const call = handle.expose({
-    share: (stream: MediaStream, options: ShareOptions = {}) => share(room as Room, handle, stream, options),
+    share: (stream: MediaStream, options: ShareOptions = {}) =>
+      share(room as Room, handle, stream, options),
   })
 
   getOpenHandle(room, 'openCall').follow(handle.signal, ({ state, error, isReady }) =>

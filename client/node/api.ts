@@ -1,7 +1,7 @@
 // The types of `waypost/node`.
 
 import type { Transport } from '../../protocol/node/transports.ts'
-import type { Closable, ClientOptions, On, PeerId } from '../core/index.ts'
+import type { ClientOptions, Closable, On, PeerId } from '../core/index.ts'
 
 /** The options of `connect()` in Node, in addition to those that browsers have. */
 export interface NodeOptions extends ClientOptions {

@@ -19,7 +19,7 @@ import {
   type To,
   type Via,
 } from '../core/index.ts'
-import {getOpenHandle,  Channels, NO_ROOM, refuseUnknown } from '../core/internals.ts'
+import { Channels, getOpenHandle, NO_ROOM, refuseUnknown } from '../core/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import { resolveRecipient } from './recipient.ts'

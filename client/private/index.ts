@@ -19,7 +19,9 @@ import {
   loadCode,
   openHandle,
   type Resource,
-  type Waypost, whenReady } from '../core/index.ts'
+  type Waypost,
+  whenReady,
+} from '../core/index.ts'
 import { getEdges, isServer, lockLostError } from '../core/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'

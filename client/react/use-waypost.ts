@@ -3,8 +3,8 @@
 import { useEffect, useRef } from 'react'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type {
-  Connecting,
   ClientOptions,
+  Connecting,
   LoggedInWaypost,
   SignOutOptions,
   Waypost,

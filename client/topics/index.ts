@@ -6,7 +6,14 @@
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, getFeatureHost, OpenHandle, type Resource, shareResource, type Waypost } from '../core/index.ts'
+import {
+  checkOptions,
+  getFeatureHost,
+  OpenHandle,
+  type Resource,
+  shareResource,
+  type Waypost,
+} from '../core/index.ts'
 import { getOpenHandle, requireSubtle } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
@@ -89,7 +96,11 @@ function startWhenReady(
     const cipher =
       password === undefined
         ? PUBLIC
-        : await topicCipher(requireSubtle('topic passwords'), host.suite, { network, name, password })
+        : await topicCipher(requireSubtle('topic passwords'), host.suite, {
+            network,
+            name,
+            password,
+          })
 
     await predecessor
     resource.closed.throwIfAborted()

@@ -6,7 +6,13 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { newestRecord } from '../../protocol/users/pins.ts'
 import { safetyNumber } from '../../protocol/users/safety-number.ts'
-import { type ClientOptions, getFeatureHost, type PeerId, type Waypost, whenReady } from '../core/index.ts'
+import {
+  type ClientOptions,
+  getFeatureHost,
+  type PeerId,
+  type Waypost,
+  whenReady,
+} from '../core/index.ts'
 import { getAccount, getClientHandle, getOpenHandle } from '../core/internals.ts'
 import { signOutWithoutClient } from '../sign-out-everywhere.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'

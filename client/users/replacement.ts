@@ -16,7 +16,9 @@ import {
   getFeatureHost,
   type IdentitySecret,
   type PeerId,
-  type Waypost, whenReady } from '../core/index.ts'
+  type Waypost,
+  whenReady,
+} from '../core/index.ts'
 import { getAccount, getReplacement, type OpenIdentity } from '../core/internals.ts'
 import { type DocumentMover, getUsers, requestDirectory } from './index.ts'
 

@@ -40,7 +40,7 @@ function check(isTrue: boolean, problem: string): void {
 /** Lets the edge create its tables, which happens once per deployment. */
 async function warmUp(simulation: Simulation): Promise<void> {
   const waypost = await simulation.connect('first', true)
-  await waypost.join('first')
+  await waypost.room('first').ready
   await simulation.run(5)
   await waypost.close()
   await simulation.skip(60)
@@ -75,7 +75,9 @@ async function chat(simulation: Simulation): Promise<Measurement> {
   const meters = await visit(simulation, async () => {
     const users = await arrive(simulation, USERS, async (user) => {
       const waypost = await simulation.connect(user)
-      const channel = (await waypost.join('lobby', { presence: { name: user } })).channel('chat')
+      const channel = (await waypost.room('lobby', { presence: { name: user } }).ready).channel(
+        'chat',
+      )
       channel.on('message', (_, { via }) => paths.push(via))
 
       return { waypost, channel }

@@ -12,8 +12,8 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Meters, startEdge, type TestEdge } from '../../cli/test-edge.ts'
-import type { Waypost } from '../../client/index.ts'
-import { connect as connectDirectly } from '../../client/node.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
+import { createClient } from '../../client/node.ts'
 import { createToken } from '../../client/server/index.ts'
 import { installClock, jump } from '../../test/support/jumping-clock.ts'
 import { connect as connectByRelay } from '../../test/support/relay-client.ts'
@@ -73,7 +73,7 @@ export class Simulation implements AsyncDisposable {
    * Connects a user from a separate IP address. With `hasIdentity`, the user has a persistent
    * identity and a mailbox.
    */
-  connect(user: string, hasIdentity = false): Promise<Waypost> {
+  connect(user: string, hasIdentity = false): Promise<ReadyWaypost> {
     const { closed, direct } = this.#setup
     const options = {
       ...(closed && { token: () => createToken(TOKEN_SECRET, { userId: user }) }),
@@ -81,7 +81,9 @@ export class Simulation implements AsyncDisposable {
     }
     const { url } = this.edge
 
-    return direct ? connectDirectly(url, { ...options, tcp: false }) : connectByRelay(url, options)
+    return direct
+      ? createClient({ edge: url, ...options, tcp: false }).ready
+      : connectByRelay(url, options)
   }
 
   /** Lets time pass, and calls `act` with the number of each second. */

@@ -11,8 +11,8 @@ import { newSecret } from '../../cli/dev-vars.ts'
 import { startPackagedEdge } from '../../cli/local-edge.ts'
 import type { RunningWorker } from '../../cli/miniflare.ts'
 import { type ConnectionSettings, configure } from '../../client/connections/index.ts'
-import type { Waypost } from '../../client/index.ts'
-import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
+import { createClient, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { openTopic, type Topic } from '../../client/topics/index.ts'
 import type { Tier, TourPeer } from '../../dashboard/tour/state.ts'
 import { DEADLINE_MS } from './narrator.ts'
@@ -55,7 +55,7 @@ const CLOSE_MS_MAX = 5_000
 export interface DemoPeer {
   readonly name: string
   readonly tier: Tier
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly news: Topic<string>
   /** How each message of the topic arrived. */
   readonly received: Map<string, 'relay' | 'direct'>
@@ -71,7 +71,7 @@ export class Network {
   readonly port: number
   readonly #passSecret = newSecret()
   readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-demo-'))
-  readonly #clients: Waypost[] = []
+  readonly #clients: ReadyWaypost[] = []
   #edge: RunningWorker | undefined
   #talking: NodeJS.Timeout | undefined
 
@@ -129,9 +129,12 @@ export class Network {
   }
 
   /** Connects a client that is closed when the demo stops. */
-  async connect(label: Omit<TourPeer, 'id'>, options: NodeOptions = {}): Promise<Waypost> {
+  async connect(
+    label: Omit<TourPeer, 'id'>,
+    options: Partial<NodeOptions> = {},
+  ): Promise<ReadyWaypost> {
     const directory = join(this.#folder, 'identities')
-    const waypost = await connect(this.url, { directory, ...options })
+    const waypost = await createClient({ edge: this.url, directory, ...options }).ready
     this.#clients.push(waypost)
     this.names.push({ id: waypost.id, ...label })
 
@@ -148,7 +151,7 @@ export class Network {
     const listeners = await Promise.all(
       Array.from({ length: 10 }, () => this.connect({ name: 'listener' }, { relayOnly: true })),
     )
-    await Promise.all(listeners.map((each) => openTopic(each, 'news', PATIENT)))
+    await Promise.all(listeners.map((each) => openTopic(each, 'news', PATIENT).ready))
     await action()
     await Promise.all(listeners.map((each) => each.close()))
   }
@@ -166,7 +169,7 @@ export class Network {
     )
 
     await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
-    const news = await openTopic<string>(waypost, 'news', PATIENT)
+    const news = await openTopic<string>(waypost, 'news', PATIENT).ready
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
     news.on('message', (text, { via }) => void peer.received.set(text, via))
     this.peers.push(peer)

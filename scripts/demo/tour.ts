@@ -117,7 +117,7 @@ const content: Step = {
 
     const [ownerDht, dht] = await Promise.all([openDht(owner.waypost), openDht(reader.waypost)])
     const bytes = randomBytes(600_000)
-    await owner.waypost.join('library', PATIENT)
+    await owner.waypost.room('library', PATIENT).ready
     await ownerDht.publish(
       'latest',
       await ownerDht.put(bytes, { hash: 'blake3', ...PATIENT }),
@@ -190,7 +190,7 @@ const dag: Step = {
     const members = servers.map(({ waypost }) => waypost.id)
     const agreements = await Promise.all(
       servers.map(async ({ waypost }) =>
-        openAgreement(await waypost.join('servers', PATIENT), { members, ...PATIENT }),
+        openAgreement(await waypost.room('servers', PATIENT).ready, { members, ...PATIENT }),
       ),
     )
 
@@ -269,7 +269,7 @@ const training: Step = {
 
     const computes = await Promise.all(
       trainers.map(async ({ waypost }) =>
-        openCompute(await waypost.join('training', PATIENT), PATIENT),
+        openCompute(await waypost.room('training', PATIENT).ready, PATIENT),
       ),
     )
     await narrator.untilAll(
@@ -308,14 +308,14 @@ const ban: Step = {
     'A stranger joins a chat room and sends spam. A server that moderates the room counts the messages, and reports the ' +
     'sender to POST /network/blacklist. The ban appears on the Administration page of the dashboard.',
   async run(network, narrator) {
-    const lobby = await network.first('server').waypost.join('lobby', PATIENT)
+    const lobby = await network.first('server').waypost.room('lobby', PATIENT).ready
     const senders: string[] = []
     lobby.channel('chat').on('message', (_, { from }) => void senders.push(from.id))
 
     const abuser = await network.connect({ name: 'stranger' })
     narrator.highlight([network.first('server'), { name: 'stranger' }])
 
-    const room = await abuser.join('lobby', PATIENT)
+    const room = await abuser.room('lobby', PATIENT).ready
     await Promise.all(
       Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)),
     )
@@ -337,7 +337,7 @@ const ban: Step = {
       sum([+(room.state === 'closed'), +(lobby.peers.length === 0)]),
     )
 
-    const refusal = await abuser.join('lobby', PATIENT).then(
+    const refusal = await abuser.room('lobby', PATIENT).ready.then(
       () => undefined,
       (error: WaypostError) => error,
     )
@@ -447,7 +447,7 @@ const balancing: Step = {
     narrator.highlight([phone, ...renderers])
 
     const rooms = await Promise.all(
-      renderers.map(({ waypost }) => waypost.join('renderers', PATIENT)),
+      renderers.map(({ waypost }) => waypost.room('renderers', PATIENT).ready),
     )
     const broken = new Set<string>()
     let unanswered = 0
@@ -465,7 +465,7 @@ const balancing: Step = {
       await (await openDht(waypost)).announce({ capabilities: ['render'] }, PATIENT)
     }
 
-    const room = await phone.waypost.join('renderers', PATIENT)
+    const room = await phone.waypost.room('renderers', PATIENT).ready
     const balancer = await openBalancer(room, 'render', { strategy: 'round-robin', ...PATIENT })
     const render = (options: BalancerRequestOptions) =>
       Promise.all(renderers.map(() => balancer.request('a scene', { ...PATIENT, ...options })))

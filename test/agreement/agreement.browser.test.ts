@@ -2,13 +2,13 @@
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { Agreement } from '../../client/agreement/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { losesLock, TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 
 declare global {
-  var voter: { waypost: Waypost; room: Room; agreement: Agreement; closedBy: string[] }
+  var voter: { waypost: ReadyWaypost; room: ReadyRoom; agreement: Agreement; closedBy: string[] }
 }
 
 let edge: LocalEdge
@@ -39,7 +39,7 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
     const id = await page.evaluate(
       async ([url, identity]) => {
         const waypost = await sdk.connect(url, { identity, relayOnly: true })
-        const room = await waypost.join('club')
+        const room = await waypost.room('club').ready
         const agreement = await sdk.openAgreement(room, {
           approve: ({ key }) => key !== `ban/${waypost.id}`,
         })
@@ -81,7 +81,7 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
   const join = (room: string) =>
     sixth.evaluate(
       (room) =>
-        voter.waypost.join(room).then(
+        voter.waypost.room(room).ready.then(
           () => 'joined',
           ({ code }) => code,
         ),
@@ -110,7 +110,7 @@ it('decides over direct links while the edge is down, and uploads the decision e
     page.evaluate(
       async ([url, identity]) => {
         const waypost = await sdk.connect(url, { identity })
-        const room = await waypost.join('board')
+        const room = await waypost.room('board').ready
         globalThis.voter = { waypost, room, agreement: await sdk.openAgreement(room), closedBy: [] }
 
         return waypost.id
@@ -157,7 +157,7 @@ it('decides over direct links while the edge is down, and uploads the decision e
 it('closes an agreement whose voting lock is lost, and votes again once it is reopened', async () => {
   const page = await browser.page()
   const room = await page.evaluateHandle(
-    async (url) => (await sdk.connect(url, { identity: 'ada' })).join('cached'),
+    async (url) => (await sdk.connect(url, { identity: 'ada' })).room('cached').ready,
     edge.url,
   )
   const agreement = await room.evaluateHandle((room) => sdk.openAgreement(room))

@@ -13,7 +13,7 @@ import {
 } from '../../client/agreement/index.ts'
 import { configure } from '../../client/connections/index.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
@@ -49,17 +49,17 @@ async function agree(count: number, optionsOf: (at: number) => AgreementOptions 
   return {
     name,
     members: members as Four<string>,
-    clients: clients as Four<Waypost>,
-    rooms: rooms as Four<Room>,
+    clients: clients as Four<ReadyWaypost>,
+    rooms: rooms as Four<ReadyRoom>,
     agreements: agreements as Four<Agreement>,
   }
 }
 
 it('lets the founder add members who can then make decisions, and lets a new peer verify the history', async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
-  const founder = await openAgreement(rooms[0] as Room)
-  const second = await openAgreement(rooms[1] as Room)
-  const third = await openAgreement(rooms[2] as Room, { id: founder.id })
+  const founder = await openAgreement(rooms[0] as ReadyRoom)
+  const second = await openAgreement(rooms[1] as ReadyRoom)
+  const third = await openAgreement(rooms[2] as ReadyRoom, { id: founder.id })
   expect(await codeOf(second.propose('colour', 'red'))).toBe('not-allowed')
   const epoch = await founder.updateMembers(clients.map(({ id }) => id))
   await expect.poll(() => second.members.length).toBe(3)
@@ -76,7 +76,7 @@ it('lets the founder add members who can then make decisions, and lets a new pee
   expect(await verdictOn(decision.proofSince(epoch.id), epoch.id)).toBe('valid')
   expect(await codeOf(verifyDecision(decision.proof, epoch.id))).toBe('unverified')
 
-  const room = await (await openClient(edge.url)).join(name)
+  const room = await (await openClient(edge.url)).room(name).ready
   expect(await codeOf(openAgreement(room, { id: epoch.id }))).toBe('unverified')
   const members = [...founder.members]
   expect(await codeOf(openAgreement(room, { members }))).toBe('unverified')
@@ -180,10 +180,12 @@ it('halts while over a third of the members are offline, and resumes when one re
   const name = newRoom()
   const enter = async () => {
     const waypost = await openClient(edge.url, { identity: 'bob', directory })
-    return { waypost, room: await waypost.join(name) }
+    return { waypost, room: await waypost.room(name).ready }
   }
   const [ada, bob] = [await openClient(edge.url), await enter()]
-  const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.waypost.id] })
+  const agreement = await openAgreement(await ada.room(name).ready, {
+    members: [ada.id, bob.waypost.id],
+  })
   await openAgreement(bob.room)
   await agreement.propose('first', 1)
   await bob.waypost.close()
@@ -206,8 +208,8 @@ it('sends no vote from a tab that has lost the voting lock without noticing, and
     await openClient(edge.url),
     await openClient(edge.url, { identity: 'bob', directory }),
   ]
-  const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.id] })
-  const stale = await openAgreement(await bob.join(name))
+  const agreement = await openAgreement(await ada.room(name).ready, { members: [ada.id, bob.id] })
+  const stale = await openAgreement(await bob.room(name).ready)
   await stale.propose('first', 1)
 
   // This is what another tab does when it takes over the voting.
@@ -232,7 +234,7 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
     clients: [waypost],
     agreements: [agreement],
   } = await agree(1)
-  await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(
+  await expect(openAgreement(await waypost.room('unlisted').ready)).rejects.toThrow(
     /not enabled for this room/,
   )
   await expect(agreement.propose('members', [])).rejects.toThrow(/use updateMembers/)
@@ -286,7 +288,7 @@ it('lifts all bans and emits a problem event for members when an administrator d
   // The edge no longer enforces the ban, but a peer that knows about the ban still enforces it.
   const received: unknown[] = []
   rooms[0].channel('chat').on('message', (message) => void received.push(message))
-  const again = await eve.join(name)
+  const again = await eve.room(name).ready
   await expect(again.channel('chat').send('back', { to: ada.id })).rejects.toMatchObject({
     code: 'declined',
   })

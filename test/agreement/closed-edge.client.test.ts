@@ -17,7 +17,7 @@ afterAll(() => edge.stop())
 it('closes the room for every identity of a banned user', async () => {
   const name = newRoom()
   const enter = async (userId: string) =>
-    (await openClient(edge.url, withAccess({ userId }))).join(name)
+    (await openClient(edge.url, withAccess({ userId }))).room(name).ready
   const [ada, eve] = [await enter('ada'), await enter('eve')]
   await (await openAgreement(ada)).propose('ban/eve', true)
   await expect.poll(() => eve.state).toBe('closed')
@@ -27,7 +27,7 @@ it('closes the room for every identity of a banned user', async () => {
 
 it('does not let a read-only user create an agreement', async () => {
   const name = newRoom()
-  const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).join(name)
+  const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).room(name).ready
   expect(await codeOf(openAgreement(room))).toBe('not-allowed')
 })
 
@@ -39,7 +39,7 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const agreements: Agreement[] = []
 
   for (const client of [...writers, reader]) {
-    agreements.push(await openAgreement(await client.join(name), { members }))
+    agreements.push(await openAgreement(await client.room(name).ready, { members }))
   }
 
   const [first, , third, readOnly] = agreements as [Agreement, Agreement, Agreement, Agreement]
@@ -61,14 +61,14 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
 it("lists members by user id, and gives an absent user's vote to the device that was seen last", async () => {
   const [name, ada, bob] = [newRoom(), newUser('ada'), newUser('bob')]
   const members = [{ userId: ada }, { userId: bob }]
-  const room = await (await openUser(edge.url, ada)).join(name)
+  const room = await (await openUser(edge.url, ada)).room(name).ready
   expect(await codeOf(openAgreement(room, { members }))).toBe('user-unknown')
   await (await openUser(edge.url, bob, 1)).close()
   await (await openUser(edge.url, bob, 2)).close()
   const agreement = await openAgreement(room, { members })
   const open = async (device: number) => {
     const client = await openUser(edge.url, bob, device)
-    return openAgreement(await client.join(name), { members, approve: () => true })
+    return openAgreement(await client.room(name).ready, { members, approve: () => true })
   }
 
   const laptop = await open(1)

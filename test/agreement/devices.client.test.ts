@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
@@ -28,7 +28,7 @@ const start = (secret: Uint8Array, directory = newDirectory()) =>
   openClient(edge.url, { identity: { name: 'bob', secret: () => secret }, directory })
 
 /** Records the decision numbers for which the client signs a vote. */
-function votesOf(client: Waypost): Set<number> {
+function votesOf(client: ReadyWaypost): Set<number> {
   const numbers = new Set<number>()
   const { key } = getFeatureHost(client, 'agreement').self
   const { sign } = key
@@ -52,10 +52,12 @@ it('lets only one device of a member sign for each decision, and moves the vote 
   ]
 
   const [byLaptop, byPhone] = [votesOf(laptop), votesOf(phone)]
-  const laptopRoom = await laptop.join(name)
-  const agreement = await openAgreement(await ada.join(name), { members: [ada.id, laptop.id] })
+  const laptopRoom = await laptop.room(name).ready
+  const agreement = await openAgreement(await ada.room(name).ready, {
+    members: [ada.id, laptop.id],
+  })
   const onLaptop = await openAgreement(laptopRoom)
-  const onPhone = await openAgreement(await phone.join(name), { approve: () => true })
+  const onPhone = await openAgreement(await phone.room(name).ready, { approve: () => true })
   await agreement.propose('first', 1)
   await expect.poll(() => onPhone.get('first')).toBeDefined()
   await onPhone.propose('second', 2)
@@ -69,7 +71,9 @@ it('lets only one device of a member sign for each decision, and moves the vote 
 
   // A new list leaves the vote where it is, and a reload does not bring it back.
   await laptop.close()
-  const reloaded = await openAgreement(await (await start(secret, laptopDirectory)).join(name))
+  const reloaded = await openAgreement(
+    await (await start(secret, laptopDirectory)).room(name).ready,
+  )
   await agreement.updateMembers([ada.id, laptop.id])
   await agreement.propose('sixth', 6)
   expect([reloaded.canVote, [...byPhone]]).toEqual([false, [4, 5, 6]])
@@ -78,30 +82,30 @@ it('lets only one device of a member sign for each decision, and moves the vote 
 it('gives the vote to the device that was in the room, even if it reloads before it opens the agreement', async () => {
   const [name, secret, directory] = [newRoom(), newSecret(), newDirectory()]
   const [ada, bob] = [await openClient(edge.url), await start(secret, directory)]
-  await bob.join(name)
-  const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.id] })
+  await bob.room(name).ready
+  const agreement = await openAgreement(await ada.room(name).ready, { members: [ada.id, bob.id] })
   await bob.close()
-  await openAgreement(await (await start(secret, directory)).join(name))
+  await openAgreement(await (await start(secret, directory)).room(name).ready)
   expect((await agreement.propose('colour', 'red')).number).toBe(1)
 })
 
 it('lets a replacement device vote only after the other members have decided so', async () => {
   const [name, secret] = [newRoom(), newSecret()]
   const lost = await start(secret)
-  await lost.join(name)
+  await lost.room(name).ready
   const others = await Promise.all([1, 2, 3].map(() => openClient(edge.url)))
   const members = [lost, ...others].map(({ id }) => id)
   const agreements: Agreement[] = []
 
   for (const client of others) {
-    agreements.push(await openAgreement(await client.join(name), { members }))
+    agreements.push(await openAgreement(await client.room(name).ready, { members }))
   }
 
   await lost.close()
 
   const replacement = await start(secret)
   const votes = votesOf(replacement)
-  const agreement = await openAgreement(await replacement.join(name))
+  const agreement = await openAgreement(await replacement.room(name).ready)
   expect(agreement.canVote).toBe(false)
   await agreement.moveVoteHere()
   await agreements[0]?.close()
@@ -115,7 +119,7 @@ it('gives the vote of an absent member to the device that generated its identity
     await openClient(edge.url),
     await openClient(edge.url, { identity: 'bob', directory: original }),
   ]
-  const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.id] })
+  const agreement = await openAgreement(await ada.room(name).ready, { members: [ada.id, bob.id] })
   await identitiesIn(copy).import(
     'bob',
     await identitiesIn(original).export('bob', 'words'),
@@ -123,10 +127,10 @@ it('gives the vote of an absent member to the device that generated its identity
   )
 
   const restored = await openAgreement(
-    await (await openClient(edge.url, { identity: 'bob', directory: copy })).join(name),
+    await (await openClient(edge.url, { identity: 'bob', directory: copy })).room(name).ready,
   )
   expect(await codeOf(agreement.propose('colour', 'red', { timeoutMs: 300 }))).toBe('timeout')
   expect([restored.canVote, restored.missing]).toEqual([false, [bob.id]])
-  await openAgreement(await bob.join(name))
+  await openAgreement(await bob.room(name).ready)
   await expect.poll(() => restored.get('colour')?.value).toBe('red')
 })

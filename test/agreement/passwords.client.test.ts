@@ -27,7 +27,7 @@ it.each([
     const name = newRoom()
     const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
     const attack = async () => {
-      const room = await eve.join(name, { password: guess })
+      const room = await eve.room(name, { password: guess }).ready
       return { room, agreement: await openAgreement(room) }
     }
     const first = await attack()
@@ -37,7 +37,7 @@ it.each([
     await first.agreement.propose('done', true)
     await first.room.close()
 
-    const room = await ada.join(name, { password })
+    const room = await ada.room(name, { password }).ready
     const agreement = await openAgreement(room)
     expect([agreement.members, agreement.get('done')]).toEqual([[ada.id], undefined])
     await agreement.propose('secret', 42)
@@ -48,7 +48,7 @@ it.each([
 
 it('shares one agreement among all peers that know the password, and hides a banned peer from them', async () => {
   const name = newRoom()
-  const enter = async () => (await openClient(edge.url)).join(name, { password })
+  const enter = async () => (await openClient(edge.url)).room(name, { password }).ready
   const [ada, bob, troll] = [await enter(), await enter(), await enter()]
   const [founded, opened] = [await openAgreement(ada), await openAgreement(bob)]
   expect(opened.id).toBe(founded.id)
@@ -58,7 +58,7 @@ it('shares one agreement among all peers that know the password, and hides a ban
 })
 
 it('refuses an agreement in a room whose password the edge does not expect, and names the setting to change', async () => {
-  const room = await (await openClient(edge.url)).join('lobby', { password })
+  const room = await (await openClient(edge.url)).room('lobby', { password }).ready
   await expect(openAgreement(room)).rejects.toMatchObject({
     code: 'not-allowed',
     hint: expect.stringContaining('AGREEMENT_PASSWORD_ROOMS'),

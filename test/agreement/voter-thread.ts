@@ -4,7 +4,7 @@
 import { on } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { connect } from '../support/connect.ts'
 
 /**
@@ -17,7 +17,7 @@ export type Command =
   | { readonly kind: 'decide'; readonly key: string; readonly proposes: boolean }
 
 const LIMITS = { timeoutMs: 300_000 }
-const clients: Waypost[] = []
+const clients: ReadyWaypost[] = []
 const agreements: Agreement[] = []
 
 async function runCommand(command: Command): Promise<unknown> {
@@ -32,7 +32,10 @@ async function runCommand(command: Command): Promise<unknown> {
   if (command.kind === 'open') {
     for (const client of clients) {
       agreements.push(
-        await openAgreement(await client.join('hall'), { members: command.members, ...LIMITS }),
+        await openAgreement(await client.room('hall').ready, {
+          members: command.members,
+          ...LIMITS,
+        }),
       )
     }
 

@@ -154,7 +154,7 @@ it('loads a checkpoint after the peer that saved it has left, but not once all h
   const weights = Float32Array.from({ length: 100_000 }, Math.random)
   const [large, small] = [await all[0].save(weights), await all[0].save([1, 2])]
   await clients[0]!.close()
-  const late = await openCompute(await (await openClient(edge.url)).join(name))
+  const late = await openCompute(await (await openClient(edge.url)).room(name).ready)
   expect(Buffer.from((await late.load(large)).buffer).equals(Buffer.from(weights.buffer))).toBe(
     true,
   )
@@ -194,8 +194,8 @@ it('ignores a peer from another room, and survives a member that sends garbage',
   const [victim] = clients
   const attacker = await openClient(edge.url)
   const lobby = newRoom()
-  await victim!.join(lobby)
-  await attacker.join(lobby)
+  await victim!.room(lobby).ready
+  await attacker.room(lobby).ready
   const attack = async () => {
     const hello = encodeFrame({ kind: 'announce', room: name, purpose: 'response', workerCount: 1 })
     const stream = openStream(getFeatureHost(attacker, 'compute'), victim!.id as PeerId)
@@ -207,7 +207,7 @@ it('ignores a peer from another room, and survives a member that sends garbage',
   }
 
   expect(await attack()).toMatchObject({ 'not-a-member': 1 })
-  await attacker.join(name)
+  await attacker.room(name).ready
   await expect.poll(attack).toHaveProperty('malformed')
   const means = await Promise.all(
     all.map((compute, i) => compute.average([i], { compress: false })),

@@ -3,14 +3,14 @@
 
 import type { Page } from 'playwright-core'
 import type { Compute, Round } from '../../client/compute/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import type { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
 declare global {
   var computing: {
-    readonly waypost: Waypost
-    readonly room: Room
+    readonly waypost: ReadyWaypost
+    readonly room: ReadyRoom
     readonly compute: Compute
     readonly rounds: Round[]
     /** The ids of peers that were caught returning wrong results. */
@@ -36,7 +36,7 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
   await page.evaluate(
     async ({ edge, room: name, identity, worker = 'honest', script }) => {
       const waypost = await sdk.connect(edge, identity === undefined ? {} : { identity })
-      const room = await waypost.join(name)
+      const room = await waypost.room(name).ready
       const source = ['honest', 'liar'].includes(worker) ? script : worker
       const url = URL.createObjectURL(new Blob([source], { type: 'text/javascript' }))
       const options =

@@ -208,7 +208,7 @@ for (const { platform, partner } of PAIRS) {
       'waypost/topics delivers with %j',
       async (options) => {
         const topic = unique('topic')
-        await both((peer) => peer.openTopic(topic, options))
+        await both((peer) => peer.openTopic(topic, options).ready)
         await both(async (peer, other, name) => {
           await peer.publish(`${name} in ${topic}`)
           await receives(other, `topic: ${name} in ${topic}`)

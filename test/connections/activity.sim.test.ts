@@ -8,8 +8,8 @@ it("counts the messages and replies of a room's channels and of the client's own
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open()
 
-  const room = await ada.run((waypost) => waypost.join('lobby'))
-  await bob.run((waypost) => waypost.join('lobby'))
+  const room = await ada.run((waypost) => waypost.room('lobby').ready)
+  await bob.run((waypost) => waypost.room('lobby').ready)
   await bob.run((waypost) => waypost.channel('dm').on('message', () => 'an answer'))
   await team.until(() => room.peers.length === 1)
 

@@ -4,7 +4,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type ConnectionSettings, configure } from '../../client/connections/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import { codeOf, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -17,7 +17,10 @@ afterAll(() => edge?.stop())
 
 async function limited(settings: Partial<ConnectionSettings>, size = 2) {
   const { clients, rooms } = await openRoom(edge.url, Array(size).fill({}))
-  const [[waypost, { id: to }], [ada, bob]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
+  const [[waypost, { id: to }], [ada, bob]] = [
+    clients as [ReadyWaypost, ReadyWaypost],
+    rooms as [ReadyRoom, ReadyRoom],
+  ]
   const received: unknown[] = []
   bob.channel<[unknown]>('data').on('message', ([label]) => void received.push(label))
   await configure(waypost, { burstMs: 50, ...settings })

@@ -6,12 +6,12 @@ import type {
   Overlay,
   OverlaySendOptions,
 } from '../../client/connections/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import type { TestBrowser } from '../support/browser.ts'
 import type { Report } from '../support/report.ts'
 
 declare global {
-  var member: { readonly waypost: Waypost; readonly overlay: Overlay; readonly log: string[] }
+  var member: { readonly waypost: ReadyWaypost; readonly overlay: Overlay; readonly log: string[] }
 }
 
 export interface Joining {

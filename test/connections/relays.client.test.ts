@@ -10,8 +10,7 @@ import { signRequest, verifyRequest } from '../../client/connections/circuit-req
 import { configure, hold, rankEdges } from '../../client/connections/index.ts'
 import type { ConnectionsStatus } from '../../client/connections/types.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
-import type { Peer, Waypost } from '../../client/index.ts'
-import { connect, type NodeOptions } from '../../client/node.ts'
+import type { Peer, ReadyWaypost } from '../../client/index.ts'
 import {
   type CircuitFrame,
   encodeFrame,
@@ -20,6 +19,7 @@ import {
 } from '../../protocol/connections/frames.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
+import { connect, type NodeOptions } from '../support/node-client.ts'
 import { reportOf } from '../support/report.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
 import { deviceDirectory, secretOf } from '../support/users.ts'
@@ -36,7 +36,7 @@ async function member(edge: LocalEdge, options: NodeOptions = {}) {
   const waypost = await connect(edge.url, { iceServers: [], ...options })
   onTestFinished(() => waypost.close())
   await configure(waypost, { roomRelays: 'on' })
-  const room = await waypost.join('lobby')
+  const room = await waypost.room('lobby').ready
   const chat = room.channel<string>('chat')
   const received: string[] = []
   chat.on('message', (text) => void received.push(text))
@@ -44,14 +44,14 @@ async function member(edge: LocalEdge, options: NodeOptions = {}) {
   return { waypost, id: waypost.id, room, chat, received }
 }
 
-const relaysOf = (waypost: Waypost) =>
+const relaysOf = (waypost: ReadyWaypost) =>
   (waypost.status().report as { connections: ConnectionsStatus }).connections.relays
 
-const directLinks = ({ waypost }: { waypost: Waypost }) =>
+const directLinks = ({ waypost }: { waypost: ReadyWaypost }) =>
   waypost.status().links.filter(({ via }) => via === 'direct').length
 
 /** Replaces each record that the client forwards with the records that `change` returns. */
-function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Array[]): void {
+function tamper(relay: ReadyWaypost, change: (record: Uint8Array) => readonly Uint8Array[]): void {
   const host = getFeatureHost(relay, 'connections')
   const { send } = host.peers
   host.peers.send = async (to, bytes, options) => {
@@ -100,7 +100,7 @@ it('members without a direct path talk through a third one while the edge is dow
     relays[0]?.id === relaysOf(ada.waypost)[0]?.relay ? relays : relays.toReversed()
   const seen: Uint8Array[] = []
   let isDropping = false
-  tamper(hostile?.waypost as Waypost, (record) => {
+  tamper(hostile?.waypost as ReadyWaypost, (record) => {
     seen.push(record.slice())
     const corrupted = record.map((byte, at) => (at === record.length - 1 ? byte ^ 1 : byte))
 

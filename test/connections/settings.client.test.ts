@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { codeOf, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -21,8 +21,8 @@ afterAll(() => edge?.stop())
 async function withSlowMember({ toEveryone = false } = {}) {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
   const [[waypost, { id: bobId }], [ada, bob]] = [
-    clients as [Waypost, Waypost],
-    rooms as [Room, Room],
+    clients as [ReadyWaypost, ReadyWaypost],
+    rooms as [ReadyRoom, ReadyRoom],
   ]
   const gate = Promise.withResolvers<void>()
   onTestFinished(() => gate.resolve())

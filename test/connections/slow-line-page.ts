@@ -2,11 +2,11 @@
 // only share the global `player`.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
-import type { Peer, Room } from '../../client/index.ts'
+import type { Peer, ReadyRoom } from '../../client/index.ts'
 
 declare global {
   var player: {
-    readonly room: Room
+    readonly room: ReadyRoom
     readonly connections: readonly RTCPeerConnection[]
     peer(name: string): Peer
     /** The game's round-trip times, keyed by the time at which each message was sent. */
@@ -40,7 +40,7 @@ export async function enter({ edge, room: roomName, name, settings }: Entering):
     await sdk.configure(waypost, settings)
   }
 
-  const room = await waypost.join(roomName, { presence: { name } })
+  const room = await waypost.room(roomName, { presence: { name } }).ready
   const peer = (name: string) => room.peers.find(({ presence }) => presence.name === name) as Peer
   globalThis.player = { room, connections, peer, roundTrips: new Map(), bytes: 0 }
   room

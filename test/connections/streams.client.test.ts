@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../client/connections/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { Report } from '../support/report.ts'
@@ -16,7 +16,10 @@ afterAll(() => edge?.stop())
 
 async function pair() {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const [[ada, bob], [from, to]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
+  const [[ada, bob], [from, to]] = [
+    clients as [ReadyWaypost, ReadyWaypost],
+    rooms as [ReadyRoom, ReadyRoom],
+  ]
 
   /** Sends a file, checks that it arrives intact, and returns the duration of the transfer. */
   const sendFile = async (length: number) => {
@@ -34,7 +37,7 @@ async function pair() {
   return { ada, bob, from, to, sendFile }
 }
 
-const statusOf = (waypost: Waypost) => (waypost.status().report as Report).connections
+const statusOf = (waypost: ReadyWaypost) => (waypost.status().report as Report).connections
 
 it('clients that only chat and send files do not load the connection manager', async () => {
   const { ada, bob, from, sendFile } = await pair()

@@ -11,7 +11,7 @@ export type Member = Awaited<ReturnType<typeof enter>>
 /** Joins the lobby in an open tab, and listens on its channel 'chat'. */
 export function enter(tab: Tab, options: { password?: string } = {}) {
   return tab.run(async (waypost) => {
-    const room = await waypost.join('lobby', { ...options, presence: { mood: 'calm' } })
+    const room = await waypost.room('lobby', { ...options, presence: { mood: 'calm' } }).ready
     const chat = room.channel('chat')
     const received: unknown[] = []
     const events: string[] = []

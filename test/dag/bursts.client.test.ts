@@ -23,7 +23,7 @@ it(
   async () => {
     const { name, clients, agreements } = await agree(4, edge.url)
     await Promise.all([agreements[2].close(), agreements[3].close(), clients[3].close()])
-    const roomOfThird = await clients[2].join(name)
+    const roomOfThird = await clients[2].room(name).ready
 
     // The proposals wait for longer than the test, so only the member that arrives last makes one.
     const dags = await Promise.all(

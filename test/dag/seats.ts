@@ -3,7 +3,7 @@
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import type { Dag, DagOptions } from '../../client/dag/api.ts'
 import { openDag } from '../../client/dag/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { openRoom } from '../support/clients.ts'
 
 export type Four<Item> = [Item, Item, Item, Item]
@@ -18,7 +18,7 @@ export async function agree(count: number, url: string) {
   const members = clients.map(({ id }) => id)
   const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members })))
 
-  return { name, clients: clients as Four<Waypost>, agreements: agreements as Four<Agreement> }
+  return { name, clients: clients as Four<ReadyWaypost>, agreements: agreements as Four<Agreement> }
 }
 
 export const openAll = (agreements: readonly Agreement[]) =>

@@ -10,7 +10,7 @@ import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { RunningMember } from '../../client/agreement/member.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { openDag, openNetworkState } from '../../client/dag/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED } from '../support/tokens.ts'
@@ -37,7 +37,7 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   const name = newRoom()
   const start = async (identity: string) => {
     const client = await openClient(edge.url, { identity, directory })
-    return { client, agreement: await openAgreement(await client.join(name)) }
+    return { client, agreement: await openAgreement(await client.room(name).ready) }
   }
   const ada = await start('ada')
   const first = await openDag(ada.agreement, 'seats', { ...SEATS, batchMs: 1 })
@@ -72,7 +72,7 @@ it('stores a batch once, however often a member proposes it', async () => {
   // first turn.
   const first = clients.findIndex(({ id }) => clients.every((other) => id <= other.id))
   const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
-  const { storage, signal } = getFeatureHost(clients[(first + 1) % 4] as Waypost, 'dag')
+  const { storage, signal } = getFeatureHost(clients[(first + 1) % 4] as ReadyWaypost, 'dag')
   const commit = vi.spyOn(storage, 'commit')
   const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 })
   const access = getAgreementAccess(evil, 'test')
@@ -115,7 +115,7 @@ it('lets both devices of a user append on a closed edge', async () => {
     await openUser(closed.url, bob),
   ]
 
-  const rooms = await Promise.all(clients.map((client) => client.join(name)))
+  const rooms = await Promise.all(clients.map((client) => client.room(name).ready))
   const agreements: Agreement[] = []
 
   for (const room of rooms) {

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
@@ -30,7 +30,7 @@ let browser: TestBrowser
 let large: LargeNetwork
 let small: LargeNetwork
 let opened: OperatorPage[] = []
-let peers: Waypost[] = []
+let peers: ReadyWaypost[] = []
 
 beforeAll(async () => {
   ;[edge, browser, large, small] = await Promise.all([
@@ -59,10 +59,10 @@ async function open(address: string, url = edge.url): Promise<OperatorPage> {
   return tab
 }
 
-async function peerIn(network: string, room: string): Promise<Waypost> {
+async function peerIn(network: string, room: string): Promise<ReadyWaypost> {
   const peer = await connect(edge.url, { network })
   peers.push(peer)
-  await peer.join(room)
+  await peer.room(room).ready
 
   return peer
 }
@@ -120,7 +120,7 @@ describe('network page', () => {
     const token = await createToken(TOKEN_SECRET, { userId })
     const ada = await connect(closed.url, { token: () => token })
     peers.push(ada)
-    await ada.join('lobby')
+    await ada.room('lobby').ready
     const tab = await open('#network', closed.url)
     await tab.page.getByRole('link', { name: 'Sign in to see user IDs' }).click()
     await tab.signIn(ADMIN_TOKEN)

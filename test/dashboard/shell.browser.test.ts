@@ -1,7 +1,7 @@
 // Tests the shell around the dashboard's pages on a closed edge, and the captions of the demo.
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { Narrator } from '../../scripts/demo/narrator.ts'
 import { startTourServer } from '../../scripts/demo/tour-server.ts'
@@ -83,12 +83,12 @@ it("names the demo's peers, and continues its captions while the edge is down", 
   onTestFinished(tour.close)
 
   // The phone connects through the tour's server, as the playground does during the demo.
-  const phone: Waypost = await connect(new URL(tour.url).origin, {
+  const phone: ReadyWaypost = await connect(new URL(tour.url).origin, {
     token: () => createToken(TOKEN_SECRET, { userId: 'ada' }),
   })
   onTestFinished(() => phone.close())
   await narrator.tell(async () => {
-    const room = await phone.join('lobby')
+    const room = await phone.room('lobby').ready
     narrator.check(room.state === 'connected', 'the phone is online')
   })
 

@@ -251,7 +251,7 @@ describe('a malicious provider', () => {
   it('causes an error rather than bad data if it is the only provider', async () => {
     const room = newRoom()
     const bob = await connectPeer()
-    await bob.waypost.join(room)
+    await bob.waypost.room(room).ready
     const cid = 'bafkreibm6jg3ux5qumhcn2b3flc3tyu6dmlb4xa7u5bf44yegnrjhc4yeq'
     await liar(edge.url, room, cid, () => wrongBlock())
     expect(await codeOf(bob.dht.get(cid))).toBe('peer-unreachable')
@@ -276,7 +276,7 @@ describe('a malicious provider', () => {
   it('is replaced by another provider if it leaves during the transfer', async () => {
     const { room, alice, bob, cid } = await provided()
     const carol = await connectPeer()
-    await carol.waypost.join(room)
+    await carol.waypost.room(room).ready
     await carol.dht.get(cid, { provide: true })
     let left: Promise<void> | undefined
     const got = await bob.dht.get(cid, {

@@ -35,14 +35,14 @@ async function startWorker(name: string, answer: () => unknown, capabilities = [
   const waypost = await openClient(edge.url)
   await (await openDht(waypost)).announce({ capabilities })
 
-  const room = await waypost.join(name)
+  const room = await waypost.room(name).ready
   const listener = vi.fn(answer)
   room.channel('work').on('message', listener)
 
   return { room, listener }
 }
 
-const join = async (name: string) => (await openClient(edge.url)).join(name)
+const join = async (name: string) => (await openClient(edge.url)).room(name).ready
 const never = () => new Promise(() => {})
 
 it("runs the guide's samples", async () => {

@@ -22,10 +22,10 @@ it('accepts a block only if it has the hash that was requested', async () => {
       void writable.getWriter().write(concat([encodeBlockHead(BLOCK.length), BLOCK]))
     })
 
-    return waypost.join('lobby')
+    return waypost.room('lobby').ready
   })
 
-  const room = await reader.run((waypost) => waypost.join('lobby'))
+  const room = await reader.run((waypost) => waypost.room('lobby').ready)
   await team.until(() => room.peers.length === 1)
 
   const fetchByHashOf = (content: Uint8Array) =>

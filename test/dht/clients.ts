@@ -1,13 +1,13 @@
 // Opens clients that use the DHT, and closes them when the test ends.
 
 import { type Dht, openDht } from '../../client/dht/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import type { NodeOptions } from '../support/relay-client.ts'
 
 export interface DhtPeer {
   readonly id: string
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly dht: Dht
 }
 
@@ -22,6 +22,6 @@ export async function openPeer(
 /** Opens `count` peers, and resolves when all of them are in the room. */
 export async function openPeers(edge: string, count: number, room = newRoom()): Promise<DhtPeer[]> {
   const peers = await Promise.all(Array.from({ length: count }, () => openPeer(edge)))
-  await Promise.all(peers.map(({ waypost }) => waypost.join(room)))
+  await Promise.all(peers.map(({ waypost }) => waypost.room(room).ready))
   return peers
 }

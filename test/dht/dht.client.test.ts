@@ -276,11 +276,11 @@ describe('DHT with a persistent identity', () => {
     const again = await connectsAs('dora')
     expect(same(await again.dht.get(cid), bytes)).toBe(true)
     const bob = await connectPeer()
-    await Promise.all([again.waypost.join(room), bob.waypost.join(room)])
+    await Promise.all([again.waypost.room(room).ready, bob.waypost.room(room).ready])
     expect(same(await bob.dht.get(cid), bytes)).toBe(true)
     await again.dht.forget(cid)
     const carol = await connectPeer()
-    await carol.waypost.join(room)
+    await carol.waypost.room(room).ready
     expect(await codeOf(carol.dht.get(cid))).toBe('not-found')
   })
 })

@@ -47,7 +47,7 @@ export async function liar(
   Object.assign(host.peers, {
     onStream: () => onStream((stream) => void serve(stream).catch(() => {})),
   })
-  await peer.waypost.join(room)
+  await peer.waypost.room(room).ready
   await peer.dht.provide(cid)
 
   return { ...peer, asked: () => asked }

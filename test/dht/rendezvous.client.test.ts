@@ -30,7 +30,7 @@ describe('content of a peer that shares no room with the reader', () => {
   it('is fetched by temporarily joining a room that the provider announced, which stays hidden from the application', async () => {
     const room = newRoom()
     const [alice, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
-    await alice.waypost.join(room)
+    await alice.waypost.room(room).ready
     const bytes = noise(1_500_000, 21)
     const cid = await alice.dht.put(bytes)
 
@@ -50,12 +50,12 @@ describe('content of a peer that shares no room with the reader', () => {
   it('does not make the client leave a room that the application has joined in the meantime', async () => {
     const room = newRoom()
     const [alice, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
-    const library = await alice.waypost.join(room)
+    const library = await alice.waypost.room(room).ready
     const cid = await alice.dht.put(noise(1_500_000, 23))
     await alice.dht.announce({ rooms: [room] })
     const got = bob.dht.get(cid)
     await expect.poll(() => peersIn(alice)).toEqual([1])
-    const ours = await bob.waypost.join(room, { presence: { name: 'a reader' } })
+    const ours = await bob.waypost.room(room, { presence: { name: 'a reader' } }).ready
     await got
 
     // After this delay, the client leaves any room that only the DHT was using.
@@ -79,10 +79,10 @@ describe('content of a peer that shares no room with the reader', () => {
       await openPeer(edge.url),
     ]
 
-    await alice.waypost.join(rooms.at(-1) as string)
+    await alice.waypost.room(rooms.at(-1) as string).ready
 
     for (const room of rooms) {
-      await host.waypost.join(room)
+      await host.waypost.room(room).ready
     }
 
     const cid = await alice.dht.put(noise(300_000, 25))

@@ -6,7 +6,7 @@ import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachFile, remove } from '../../client/attachments/index.ts'
 import { type Attachment, attachments } from '../../client/attachments.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import type { Access } from '../../client/server/index.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import { digestOf } from '../attachments/helpers.ts'
@@ -18,7 +18,7 @@ import { accessOf } from './helpers.ts'
 const photo = new File([randomBytes(1.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
 const cloud = { latencyMs: 0 }
 
-async function expectPhoto(waypost: Waypost, attachment: Attachment) {
+async function expectPhoto(waypost: ReadyWaypost, attachment: Attachment) {
   const copy = await attachments.download(waypost, attachment)
   expect(await digestOf(copy.stream())).toBe(await digestOf(photo.stream()))
 }
@@ -33,7 +33,7 @@ describe('on a closed edge', () => {
   const client = (access: Access = {}) => openClient(edge.url, withAccess(access))
 
   /** Tries to upload and to delete as a modified client would, without its own checks. */
-  async function attack(waypost: Waypost, { id, url }: SharedDocument, target: Attachment) {
+  async function attack(waypost: ReadyWaypost, { id, url }: SharedDocument, target: Attachment) {
     const { accessKey } = (await accessOf(waypost, url)).self
     const document: Parameters<typeof attachFile>[3] = {
       id,

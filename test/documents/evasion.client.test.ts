@@ -8,7 +8,7 @@ import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { LogConnection } from '../../client/documents/log-connection.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { replaceIdentity } from '../../client/users.ts'
 import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { codeOf } from '../support/clients.ts'
@@ -27,7 +27,7 @@ afterEach(() => void vi.restoreAllMocks())
 const open = (userId: string, device = 1, options?: UserOptions) =>
   openUser(edge.url, userId, device, { relayOnly: true, ...options })
 const roles = ({ members }: SharedDocument) => members.list().map(({ role }) => role)
-const replace = (waypost: Waypost, version = 2) =>
+const replace = (waypost: ReadyWaypost, version = 2) =>
   replaceIdentity(waypost, {
     secret: () => secretOf(waypost.userId ?? '', version),
   })
@@ -44,7 +44,7 @@ async function setUp(role: 'write' | 'admin', options?: UserOptions) {
 
 /** Moves a membership to a throwaway key, as a modified client can. */
 async function moveAway(
-  waypost: Waypost,
+  waypost: ReadyWaypost,
   { id, self: former }: DocumentAccess,
 ): Promise<DocumentAccess> {
   const host = getFeatureHost(waypost, 'documents')

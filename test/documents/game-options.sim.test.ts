@@ -21,7 +21,7 @@ const PASSWORD = { password: 'secret' }
 async function enter(team: Team, userId: string, visit: Visit = {}) {
   const { first = { count: 0, endsAt: 1 }, watch = false, publishes, ...tabOptions } = visit
   const tab = await team.device(userId).open(tabOptions)
-  const room = await tab.run((waypost) => waypost.join('game', PASSWORD))
+  const room = await tab.run((waypost) => waypost.room('game', PASSWORD).ready)
   const lobby = await tab.run((waypost) =>
     team.sdk.openDocument(waypost, { room: 'lobby' }, PASSWORD),
   )
@@ -153,7 +153,7 @@ it('publishes nothing in a document that the host may only read, and says so', a
 
   const tab = await team.device('ada').open()
   const document = await tab.run((waypost) => team.sdk.openDocument(waypost, url))
-  const room = await tab.run((waypost) => waypost.join('game', PASSWORD))
+  const room = await tab.run((waypost) => waypost.room('game', PASSWORD).ready)
   const publish = { document, name: 'ends', select: () => 1 }
   await tab.run(() => team.sdk.joinGame(room, { initial: () => ({}), moves: {}, publish }))
 

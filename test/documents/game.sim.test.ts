@@ -14,7 +14,8 @@ import {
 } from '../sim/clients/team.ts'
 import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
 
-const joinRoom = (tab: Tab) => tab.run((waypost) => waypost.join('game', { password: 'secret' }))
+const joinRoom = (tab: Tab) =>
+  tab.run((waypost) => waypost.room('game', { password: 'secret' }).ready)
 
 /** A game of two seats whose state lists its moves. The first to enter is the host. */
 async function startTable() {

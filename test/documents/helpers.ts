@@ -5,7 +5,7 @@ import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
 import { deriveMemberAccess } from '../../client/documents/document-access.ts'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
@@ -22,7 +22,7 @@ import { passFor } from '../support/passes.ts'
 export { body, saved, shows, synced, text } from './contents.ts'
 
 /** Resolves to the keys that a client uses to open the document at the given URL. */
-export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess> {
+export function accessOf(waypost: ReadyWaypost, link: string): Promise<DocumentAccess> {
   return deriveMemberAccess(getFeatureHost(waypost, 'documents'), parseUrl(link) as DocumentUrl)
 }
 

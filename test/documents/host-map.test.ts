@@ -2,7 +2,7 @@
 
 import { expect, expectTypeOf, it, vi } from 'vitest'
 import * as Y from 'yjs'
-import type { Room } from '../../client/core/index.ts'
+import type { ReadyRoom } from '../../client/core/index.ts'
 import { fields, hostMap } from '../../client/documents/index.ts'
 
 const NOW_MS = 1_000
@@ -10,7 +10,7 @@ const NOW_MS = 1_000
 function player(term: number, { name = 'table', isSelf = true, clientID = term } = {}) {
   const doc = new Y.Doc()
   doc.clientID = clientID
-  const room = { name, host: { term, isSelf }, now: () => NOW_MS } as Room
+  const room = { name, host: { term, isSelf }, now: () => NOW_MS } as ReadyRoom
 
   return { doc, room, map: hostMap<Record<string, string>>({ doc }, 'winners', room) }
 }

@@ -3,7 +3,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { Role } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { type DocumentCopy, listNames, openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
 import { errorCode, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
@@ -13,7 +13,7 @@ beforeEach(async () => {
 })
 
 const open = (userId: string, device?: string) => team.device(userId, device).open()
-const internals = (waypost: Waypost) =>
+const internals = (waypost: ReadyWaypost) =>
   team.sdk.OpenDocuments.of(team.sdk.getFeatureHost(waypost, 'documents'))
 const syncClosed = (tab: Tab) =>
   tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost), { isRefresh: true }))

@@ -10,7 +10,7 @@ import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
@@ -46,7 +46,7 @@ const client = (identity?: string, access = withAccess({})) =>
     ...access,
   })
 const users = ({ peers }: SharedDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
-const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
+const raw = async (waypost: ReadyWaypost, link: string, ...messages: Uint8Array[]) =>
   rawSocket(edge.url, await accessOf(waypost, link), {
     messages,
     token: await withAccess({}).token(),
@@ -56,7 +56,7 @@ const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
  * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it
  * avoids the five-second wait between entries.
  */
-async function appendEntry(waypost: Waypost, link: string, content: string): Promise<void> {
+async function appendEntry(waypost: ReadyWaypost, link: string, content: string): Promise<void> {
   const document = await openDocument(waypost, link)
   await synced(document)
   body(document).insert(body(document).length, content)
@@ -121,7 +121,7 @@ it('background sync uploads the edits of closed documents, and downloads them to
 
   await first.close()
   await edge.up()
-  const sync = (waypost: Waypost) =>
+  const sync = (waypost: ReadyWaypost) =>
     syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { isRefresh: true })
   await sync(await client('ada'))
   const identities = identitiesIn(directory)

@@ -109,12 +109,12 @@ it('lets a message expire after its `ttlMs`, and lists none whose `ttlMs` is inv
 it('invites a player to a private match, as the guide to games describes', async () => {
   const [ada, bob] = [await open('ada'), await open('bob')]
   const [name, password] = [`match/${crypto.randomUUID()}`, crypto.randomUUID()]
-  const match = await ada.tab.run((waypost) => waypost.join(name, { password }))
+  const match = await ada.tab.run((waypost) => waypost.room(name, { password }).ready)
 
   await ada.send(JSON.stringify({ name, password }), 'bob')
   await team.until(() => bob.history.messages.length > 0)
   const invite = JSON.parse(bob.history.messages[0]?.content ?? '')
-  await bob.tab.run((waypost) => waypost.join(invite.name, { password: invite.password }))
+  await bob.tab.run((waypost) => waypost.room(invite.name, { password: invite.password }).ready)
 
   await team.until(() => match.peers[0]?.userId === 'bob')
 })

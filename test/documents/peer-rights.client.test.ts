@@ -6,8 +6,7 @@ import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getConnectivity } from '../../client/core/internals.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
-import { connect, type NodeOptions } from '../../client/node.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -15,6 +14,7 @@ import { cheapenPasswords } from '../support/cheap-passwords.ts'
 import { closeDiscarding, newRoom } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect, type NodeOptions } from '../support/node-client.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { body, shows, synced, text } from './helpers.ts'
 
@@ -43,7 +43,7 @@ afterAll(() => Promise.all(closings))
 async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...users: Users) {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   const name = newRoom()
-  const peers: Waypost[] = []
+  const peers: ReadyWaypost[] = []
   onTestFinished(() => {
     closings.push(Promise.all(peers.map(closeDiscarding)).finally(() => proxy.close()))
   })
@@ -51,15 +51,16 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
   for (const options of users) {
     const peer = await connect(proxy.url, { iceServers: [], webrtc: false, ...options })
     peers.push(peer)
-    await peer.join(name)
+    await peer.room(name).ready
   }
 
-  const direct = (peer: Waypost) => peer.status().links.filter(({ via }) => via === 'direct').length
+  const direct = (peer: ReadyWaypost) =>
+    peer.status().links.filter(({ via }) => via === 'direct').length
   await expect.poll(() => peers.map(direct)).toEqual(peers.map(() => peers.length - 1))
-  return { proxy, name, peers: peers as { [Index in keyof Users]: Waypost } }
+  return { proxy, name, peers: peers as { [Index in keyof Users]: ReadyWaypost } }
 }
 
-function seesInDocumentRoom(peer: Waypost, other: Waypost): boolean {
+function seesInDocumentRoom(peer: ReadyWaypost, other: ReadyWaypost): boolean {
   return [...getClient(peer).rooms.all].some(
     ({ name, members }) =>
       name.startsWith(DOCUMENT_SCOPE) && members.some(({ id }) => id === other.id),
@@ -67,8 +68,8 @@ function seesInDocumentRoom(peer: Waypost, other: Waypost): boolean {
 }
 
 /** Resolves once each of these peers has seen the others in the hidden room of the document. */
-async function meeting(...peers: Waypost[]): Promise<void> {
-  const seesAll = (peer: Waypost) =>
+async function meeting(...peers: ReadyWaypost[]): Promise<void> {
+  const seesAll = (peer: ReadyWaypost) =>
     peers.every((other) => other.id === peer.id || seesInDocumentRoom(peer, other))
   await vi.waitUntil(() => peers.every(seesAll), 20_000)
 }
@@ -105,7 +106,7 @@ it('peers ignore edits sent without the `send` right, and presence sent without 
   )
 
   const met = meeting(...peers)
-  const open = (peer: Waypost) => openDocument(peer, name, { password })
+  const open = (peer: ReadyWaypost) => openDocument(peer, name, { password })
 
   // The pupil is not allowed to create the document. If the pupil reached the edge first, it would
   // wait 30 seconds before retrying.
@@ -169,7 +170,7 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
   )
 
   const met = meeting(...peers)
-  const open = (peer: Waypost) => openDocument(peer, name, { password })
+  const open = (peer: ReadyWaypost) => openDocument(peer, name, { password })
   const teacher = await open(peers[0])
   await synced(teacher)
   const [author, reader, revoked] = await Promise.all([

@@ -41,7 +41,7 @@ async function logIn() {
   /** The client asks for a new grant, because its latest one does not list the room. */
   async function readmit() {
     access = {}
-    await tab.run((waypost) => waypost.join('team'))
+    await tab.run((waypost) => waypost.room('team').ready)
     await team.advance(2 * SECOND)
   }
 

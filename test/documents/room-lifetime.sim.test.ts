@@ -8,7 +8,7 @@ const PASSWORD = { password: 'secret' }
 async function joinGame() {
   const team = await startTeam()
   const ada = await team.device('ada').open()
-  const room = await ada.run((waypost) => waypost.join('game', PASSWORD))
+  const room = await ada.run((waypost) => waypost.room('game', PASSWORD).ready)
 
   return { team, ada, room }
 }
@@ -32,7 +32,7 @@ it('closes with the room, and still delivers its last edit', async () => {
 
 it('stays open for another handle of the room', async () => {
   const { team, ada, room } = await joinGame()
-  const otherRoom = await ada.run((waypost) => waypost.join('game', PASSWORD))
+  const otherRoom = await ada.run((waypost) => waypost.room('game', PASSWORD).ready)
   const game = await ada.run(() => team.sdk.openDocument(room))
   const otherGame = await ada.run(() => team.sdk.openDocument(otherRoom))
 

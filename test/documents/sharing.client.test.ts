@@ -13,7 +13,7 @@ import {
   watchDocuments,
 } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser, openUser, type UserOptions } from '../support/users.ts'
@@ -34,11 +34,11 @@ const user = async (name: string) => {
 const roles = ({ members }: SharedDocument) =>
   members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
-const backgroundSync = (waypost: Waypost) =>
+const backgroundSync = (waypost: ReadyWaypost) =>
   syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { isRefresh: true })
 const initial = (doc: Doc) => body({ doc }).insert(0, 'plan')
 
-function watched(waypost: Waypost) {
+function watched(waypost: ReadyWaypost) {
   const lists: ListedDocument[][] = []
   onTestFinished(watchDocuments(waypost, (list) => void lists.push(list)))
   return () => lists.at(-1) && summary(lists.at(-1) ?? [])

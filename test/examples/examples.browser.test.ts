@@ -149,12 +149,12 @@ it('the cursors example shows a late joiner the scores, and goes on when its hos
 
 it('the cursors example accepts a round only from the host', async () => {
   await using client = await openClient(edge.url)
-  const room = await client.join('lunch')
+  const room = await client.room('lunch').ready
   const page = await open('cursors/')
   await shows(page, '.scores [data-self=false]', 'host')
 
   await using cheater = await openClient(edge.url)
-  const cheatersRoom = await cheater.join('lunch')
+  const cheatersRoom = await cheater.room('lunch').ready
   const round = { term: room.host.term, order: 0, endsAt: room.now() + 60_000, scores: {} }
   const pageOnly = () => ({ to: room.peers.filter(({ id }) => id !== cheater.id) })
 

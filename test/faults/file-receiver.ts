@@ -2,10 +2,10 @@
 // halfway.
 
 import { hash } from 'node:crypto'
-import { connect } from '../../client/node.ts'
+import { connect } from '../support/node-client.ts'
 
 const waypost = await connect(process.argv[2]!, { webrtc: false })
-const room = await waypost.join('room')
+const room = await waypost.room('room').ready
 room.channel('chat').on('file', async (offer) => {
   const file = await offer.accept()
   process.stdout.write(hash('sha256', new Uint8Array(await file.arrayBuffer())))

@@ -1,8 +1,9 @@
 // The code shared by client processes and pages. Both hold clients and execute the cluster's
 // commands.
 
-import type { ConnectOptions, Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { createIdentitySecret, createToken } from '../../client/server/index.ts'
+import type { ConnectOptions } from '../support/connect.ts'
 import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'
@@ -44,7 +45,7 @@ const realNow = Date.now
 type Connect = (
   options: ClientOptions,
   login: Pick<ConnectOptions, 'token' | 'identity'>,
-) => Promise<Waypost>
+) => Promise<ReadyWaypost>
 
 export class Host {
   readonly #connect: Connect

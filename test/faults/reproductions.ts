@@ -9,23 +9,28 @@ import { spawn } from 'node:child_process'
 import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Room, type RoomChannel, type Waypost, WaypostError } from '../../client/index.ts'
-import { connect as connectInNode } from '../../client/node.ts'
+import {
+  type ReadyRoom,
+  type ReadyWaypost,
+  type RoomChannel,
+  WaypostError,
+} from '../../client/index.ts'
 import { openTopic, type Topic } from '../../client/topics/index.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { connect as connectInNode } from '../support/node-client.ts'
 import { connect as connectByRelay } from '../support/relay-client.ts'
 import type { Actor } from './actor.ts'
 import { Cluster, within } from './cluster.ts'
 import type { Activity } from './workload.ts'
 
 interface Client {
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly proxy: FlakyProxy
 }
 
 interface Member extends Client {
-  readonly room: Room<{ name: string; x?: number }>
+  readonly room: ReadyRoom<{ name: string; x?: number }>
   readonly chat: RoomChannel
   readonly received: unknown[]
   /** The room's events about peers, such as `leave`. */
@@ -108,9 +113,9 @@ class Stage {
     const all: Member[] = []
     while (all.length < count) {
       const client = await this.client({ isDirect })
-      const room: Member['room'] = await client.waypost.join('room', {
+      const room: Member['room'] = await client.waypost.room('room', {
         presence: { name: `peer ${all.length}` },
-      })
+      }).ready
       all.push({ ...client, room, chat: room.channel('chat'), received: [], events: [] })
     }
 
@@ -132,7 +137,7 @@ class Stage {
 
   async subscriber({ isDirect = false } = {}): Promise<Subscriber> {
     const client = await this.client({ isDirect })
-    const [topic, received] = [await openTopic(client.waypost, 'news'), [] as unknown[]]
+    const [topic, received] = [await openTopic(client.waypost, 'news').ready, [] as unknown[]]
     topic.on('message', (message) => received.push(message))
     topic.on('missed', () => received.push('missed'))
 
@@ -413,7 +418,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   /** The receiver of a file on a direct link sleeps for far longer than the grace period. */
   async 'file-frozen'(stage) {
     const { waypost, proxy } = await stage.client({ isDirect: true })
-    const room = await waypost.join('room')
+    const room = await waypost.room('room').ready
     const script = `${import.meta.dirname}/file-receiver.ts`
     const bob = spawn(process.execPath, [script, `${proxy.url}/edge`], {
       stdio: ['ignore', 'pipe', 'ignore'],

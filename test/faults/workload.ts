@@ -9,8 +9,8 @@ import {
   type ByteStream,
   type IncomingFile,
   type Peer,
-  type Room,
-  type Waypost,
+  type ReadyRoom,
+  type ReadyWaypost,
   WaypostError,
 } from '../../client/index.ts'
 import { openTopic, type Topic } from '../../client/topics/index.ts'
@@ -133,7 +133,7 @@ async function readAll({ readable }: ByteStream): Promise<Uint8Array> {
 }
 
 export class Workload {
-  readonly #waypost: Waypost
+  readonly #waypost: ReadyWaypost
   readonly #options: WorkloadOptions
   readonly #record: (event: ClientEvent) => void
   readonly #random: Random
@@ -143,13 +143,17 @@ export class Workload {
   #edits = 0
   #presenceVersion = 0
   #timer: ReturnType<typeof setTimeout> | undefined
-  #room: Room<Presence> | undefined
-  #sideRoom: Room<Presence> | undefined
+  #room: ReadyRoom<Presence> | undefined
+  #sideRoom: ReadyRoom<Presence> | undefined
   #topic: Topic<Message> | undefined
   #document: SharedDocument | undefined
   #agreement: Agreement | undefined
 
-  constructor(waypost: Waypost, options: WorkloadOptions, record: (event: ClientEvent) => void) {
+  constructor(
+    waypost: ReadyWaypost,
+    options: WorkloadOptions,
+    record: (event: ClientEvent) => void,
+  ) {
     this.#waypost = waypost
     this.#options = options
     this.#record = record
@@ -231,9 +235,9 @@ export class Workload {
   async probe(): Promise<void> {
     const { name, activities } = this.#options
     const joinSideRoom = async (): Promise<undefined> => {
-      this.#sideRoom = await this.#waypost.join<Presence>('side', {
+      this.#sideRoom = await this.#waypost.room<Presence>('side', {
         presence: { name, version: 0 },
-      })
+      }).ready
     }
     await Promise.all([
       ...activities
@@ -387,7 +391,7 @@ export class Workload {
 
   async #openRoom(): Promise<undefined> {
     const presence = { name: this.#options.name, version: this.#presenceVersion }
-    const room = await this.#waypost.join<Presence>('main', { presence })
+    const room = await this.#waypost.room<Presence>('main', { presence }).ready
     this.#room = room
 
     const sighting = ({ connectionId, presence: { name, version } }: Peer<Presence>) =>
@@ -418,7 +422,7 @@ export class Workload {
     return this.#room?.peers.filter(({ presence }) => presence.name !== undefined) ?? []
   }
 
-  #broadcast(room: Room<Presence>): Promise<boolean> {
+  #broadcast(room: ReadyRoom<Presence>): Promise<boolean> {
     const members = room.peers.map(({ connectionId }) => connectionId)
     return this.#call('broadcast', { members }, (key) =>
       room.channel('chat').send(this.#message('broadcast', key)),
@@ -522,7 +526,7 @@ export class Workload {
   }
 
   async #openTopic(): Promise<undefined> {
-    this.#topic = await openTopic<Message>(this.#waypost, 'news')
+    this.#topic = await openTopic<Message>(this.#waypost, 'news').ready
     this.#topic.on('message', (message, { via }) => this.#received(message, via))
     this.#topic.on('missed', () => this.#record({ type: 'topic-missed' }))
     this.#topic.on('state', this.#recordState('topic'))
@@ -578,7 +582,7 @@ export class Workload {
   }
 
   async #openAgreement(members: readonly string[]): Promise<undefined> {
-    this.#agreement = await openAgreement(await this.#waypost.join('vote'), { members })
+    this.#agreement = await openAgreement(await this.#waypost.room('vote').ready, { members })
     this.#agreement.on('state', this.#recordState('agreement'))
     this.#agreement.on('decision', ({ number, key }) =>
       this.#record({ type: 'decision', number, key: key as Key }),
@@ -599,8 +603,8 @@ export class Workload {
   async #churn(): Promise<undefined> {
     const signal = AbortSignal.timeout(this.#random.pick([1, 30, 200, 20_000]))
     const open = this.#random.pick<() => Promise<{ close(): Promise<void> }>>([
-      () => this.#waypost.join('side', { signal, presence: { name: this.#options.name } }),
-      () => openTopic(this.#waypost, 'side', { signal }),
+      () => this.#waypost.room('side', { signal, presence: { name: this.#options.name } }).ready,
+      () => openTopic(this.#waypost, 'side', { signal }).ready,
       () => openDocument(this.#waypost, 'side', { signal }),
     ])
 

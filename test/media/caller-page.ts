@@ -1,14 +1,15 @@
 // One participant of a call, running in a page during the long runs. Received media is measured
 // with the browser's own statistics.
 
-import type { ConnectOptions, Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import type { CallStatus } from '../../client/media/call.ts'
+import type { ConnectOptions } from '../support/connect.ts'
 
 const connections: RTCPeerConnection[] = []
 const messages: string[] = []
 const blockages: string[] = []
-let waypost: Waypost
-let room: Room
+let waypost: ReadyWaypost
+let room: ReadyRoom
 let candidateDelayMs = 0
 
 globalThis.RTCPeerConnection = class extends RTCPeerConnection {
@@ -68,7 +69,7 @@ async function readStats(connection: RTCPeerConnection) {
 export const actions = {
   async join(edge: string, name: string, options: ConnectOptions = {}) {
     waypost = await sdk.connect(edge, options)
-    room = await waypost.join(name)
+    room = await waypost.room(name).ready
     room.channel('chat').on('message', (text, { via }) => void messages.push(`${text} by ${via}`))
     room.on('mediaBlocked', async (_, { reason, cleared }) => {
       blockages.push(reason)

@@ -4,7 +4,7 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { Endpoint } from '../../client/core/index.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -19,7 +19,7 @@ interface Received {
 }
 
 declare global {
-  var call: { waypost: Waypost; room: Room; received: Received[]; end: () => void }
+  var call: { waypost: ReadyWaypost; room: ReadyRoom; received: Received[]; end: () => void }
 }
 
 let edge: LocalEdge
@@ -39,7 +39,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
   await page.evaluate(
     async ([url, name, roomName, relayOnly]) => {
       const waypost = await sdk.connect(url, { relayOnly })
-      const room = await waypost.join(roomName, { presence: { name } })
+      const room = await waypost.room(roomName, { presence: { name } }).ready
       const received: Received[] = []
       const audio = new AudioContext()
       room.on('media', async (stream, { from, ended, metadata }) => {
@@ -260,7 +260,7 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
 
     await eve.evaluate(async (name) => {
-      globalThis.call.room = await globalThis.call.waypost.join(name)
+      globalThis.call.room = await globalThis.call.waypost.room(name).ready
     }, room)
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ peer: expect.any(String) }] })
 

@@ -23,7 +23,7 @@ const join = (page: Page, name: string, relayOnly: boolean) =>
   page.evaluateHandle(
     async ([url, name, relayOnly]) => {
       const waypost = await sdk.connect(url, { relayOnly })
-      return { waypost, room: await waypost.join(name) }
+      return { waypost, room: await waypost.room(name).ready }
     },
     [edge.url, name, relayOnly] as const,
   )

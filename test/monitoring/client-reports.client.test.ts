@@ -47,7 +47,7 @@ describe('clients that send reports', () => {
     // Join the rooms one at a time. Peers that meet in both rooms at once start two handshakes, and
     // the frames of the redundant handshake are counted as drops.
     for (const name of ['lobby', 'annex']) {
-      const [room] = [await one.join(name), await other.join(name)]
+      const [room] = [await one.room(name).ready, await other.room(name).ready]
       await expect.poll(() => room.peers.length).toBe(1)
       await one.channel('chat').send('hello', { to: other.id })
     }
@@ -80,7 +80,7 @@ describe('clients that send reports', () => {
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
     for (const each of [one, other]) {
-      await each.join('lobby')
+      await each.room('lobby').ready
     }
 
     await eventually(async () =>

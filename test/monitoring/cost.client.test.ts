@@ -3,7 +3,7 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
@@ -52,7 +52,7 @@ async function costOf40(edge: TestEdge, path: string): Promise<number> {
 /**
  * `close()` does not wait for the edge, whose clock must not jump before it has seen the leaves.
  */
-async function closeAndWaitForEdge(clients: readonly Waypost[]): Promise<void> {
+async function closeAndWaitForEdge(clients: readonly ReadyWaypost[]): Promise<void> {
   using close = vi.spyOn(WebSocket.prototype, 'close')
   await Promise.all(clients.map((client) => client.close()))
 
@@ -89,9 +89,9 @@ describe('anonymous requests', () => {
 it('ten joins take three reports, the peer count survives hibernation, and an idle edge costs nothing', async () => {
   await using edge = await startCloudEdge()
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
-  const rooms: Room[] = []
+  const rooms: ReadyRoom[] = []
   for (const client of clients) {
-    rooms.push(await client.join('lobby'))
+    rooms.push(await client.room('lobby').ready)
   }
 
   // The clients' clocks do not advance, so a presence update stands in for their first reports.

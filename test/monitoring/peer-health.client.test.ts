@@ -16,7 +16,6 @@ import { openAgreement } from '../../client/agreement/index.ts'
 import { openCompute } from '../../client/compute/index.ts'
 import { configure, joinOverlay } from '../../client/connections/index.ts'
 import { type Endpoint, getFeatureHost } from '../../client/core/index.ts'
-import { connect } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { reportLinks } from '../../client/topics/telemetry.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
@@ -25,6 +24,7 @@ import type { QueueStats } from '../../protocol/monitoring/queue-stats.ts'
 import type { Topology } from '../../protocol/monitoring/topology.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect } from '../support/node-client.ts'
 
 interface Span {
   readonly traceId: string
@@ -76,7 +76,7 @@ const hasReported = (id: string, network: string) =>
 
 async function pairIn(network: string, url = edge.url) {
   const [ada, bob] = [await openClient(url, { network }), await openClient(url, { network })]
-  const [room, other] = [await ada.join('lobby'), await bob.join('lobby')]
+  const [room, other] = [await ada.room('lobby').ready, await bob.room('lobby').ready]
   return { ada, bob, room, other }
 }
 
@@ -127,7 +127,7 @@ it('traces a topic message and a task from one end to the other', async () => {
   const { ada, bob, room, other } = await pairIn(network)
   await Promise.all([hasReported(ada.id, network), hasReported(bob.id, network)])
 
-  const [topic] = await Promise.all([openTopic(ada, 'news'), openTopic(bob, 'news')])
+  const [topic] = await Promise.all([openTopic(ada, 'news').ready, openTopic(bob, 'news').ready])
   await topic.send(crypto.getRandomValues(new Uint8Array(2_000)))
   const message = await traceOf('receive topic message')
   expect(message.parent).toMatchObject({ name: 'send topic message' })
@@ -197,7 +197,7 @@ it('shows the links of a topic mesh in the health, the topology and each peer', 
   for (let count = 0; count < 3; count++) {
     const waypost = await connect(edge.url, { network, iceServers: [] })
     onTestFinished(() => waypost.close())
-    await openTopic(waypost, 'news')
+    await openTopic(waypost, 'news').ready
     ids.push(waypost.id)
   }
 
@@ -221,7 +221,7 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
     await openClient(edge.url, { network }),
     await openClient(edge.url, { network }),
   ]
-  const [room, other] = [await ada.join('lobby'), await bob.join('lobby')]
+  const [room, other] = [await ada.room('lobby').ready, await bob.room('lobby').ready]
   other.channel('photos').on('message', () => {})
   await Promise.all([hasReported(ada.id, network), hasReported(bob.id, network)])
   const { id } = await room.channel('photos').send(new Uint8Array(100_000), { to: bob.id })
@@ -271,7 +271,7 @@ it('counts a peer that lost its connection as disconnected, but not one that lef
     await openClient(edge.url, { network }),
   ]
   for (const waypost of [stays, leaves, lost]) {
-    await waypost.join('lobby')
+    await waypost.room('lobby').ready
   }
 
   await leaves.close()

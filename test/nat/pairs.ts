@@ -4,7 +4,7 @@
 // direct connection that it should have skipped.
 
 import type { Page } from 'playwright-core'
-import type { Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { edge, type Lab, natlab } from './lab.ts'
 
 export const TYPES = [
@@ -29,8 +29,8 @@ export const DETECTED_AS: Readonly<Record<Type, string>> = {
 
 declare global {
   var here: {
-    readonly waypost: Waypost
-    readonly room: Room
+    readonly waypost: ReadyWaypost
+    readonly room: ReadyRoom
     readonly heard: { at: number; text: string; via: string }[]
   }
 }
@@ -66,7 +66,7 @@ export async function enter(page: Page, room: string, relayOnly = false): Promis
     async ([edge, room, relayOnly]) => {
       const waypost = await sdk.connect(edge, { relayOnly })
       const heard: { at: number; text: string; via: string }[] = []
-      const joined = await waypost.join(room)
+      const joined = await waypost.room(room).ready
       joined.channel<string>('chat').on('message', (text, { via }) => {
         heard.push({ at: performance.now(), text, via })
       })

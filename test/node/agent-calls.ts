@@ -4,13 +4,14 @@
 import { createSocket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type DataChannel, PeerConnection } from 'node-datachannel'
-import type { Waypost } from '../../client/index.ts'
-import { connect, findPeers, type NodeOptions, nodeStatus } from '../../client/node.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
+import { findPeers, nodeStatus } from '../../client/node.ts'
 import { installClock, jump } from '../support/jumping-clock.ts'
+import { connect, type NodeOptions } from '../support/node-client.ts'
 
 const CHUNK = new Uint8Array(65_536)
 
-let waypost: Waypost
+let waypost: ReadyWaypost
 let bare: { readonly pc: PeerConnection; readonly channel: DataChannel }
 /** Resolves to the time between the first and the last received byte, in milliseconds. */
 let arrival = Promise.withResolvers<number>()
@@ -45,9 +46,10 @@ export const calls = {
     return waypost.id
   },
   join: async (room: string) =>
-    void (await waypost.join(room)).channel('chat').on('message', () => {}),
+    void (await waypost.room(room).ready).channel('chat').on('message', () => {}),
   say: async (to: string, room?: string) =>
-    (await (room ? await waypost.join(room) : waypost).channel('chat').send('hello', { to })).via,
+    (await (room ? await waypost.room(room).ready : waypost).channel('chat').send('hello', { to }))
+      .via,
   /**
    * Resolves to the link's transport as soon as the link is direct, or to `relay` after the
    * timeout.
@@ -91,7 +93,7 @@ export const calls = {
 
   async expectStream(room: string, bytes: number) {
     const count = counter(bytes)
-    ;(await waypost.join(room)).channel('bytes').on('stream', async ({ readable }) => {
+    ;(await waypost.room(room).ready).channel('bytes').on('stream', async ({ readable }) => {
       for await (const chunk of readable) {
         count(chunk.length)
       }
@@ -99,7 +101,7 @@ export const calls = {
   },
   async sendStream(room: string, to: string, bytes: number) {
     const writer = (
-      await (await waypost.join(room)).channel('bytes').open({ to })
+      await (await waypost.room(room).ready).channel('bytes').open({ to })
     ).writable.getWriter()
 
     for (let sent = 0; sent < bytes; sent += CHUNK.length) {

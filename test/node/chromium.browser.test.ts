@@ -24,11 +24,11 @@ it.each(['Node', 'the page'])(
   async (first) => {
     const [node, page, name] = [await openNode(edge.url), await PageClient.open(browser), newRoom()]
     if (first === 'Node') {
-      await node.join(name)
+      await node.room(name).ready
     }
 
     await page.joins(edge.url, name)
-    const chat = (await node.join(name)).channel('chat')
+    const chat = (await node.room(name).ready).channel('chat')
     await areDirect('webrtc', node)
     await expect.poll(async () => (await chat.send('hello')).via).toBe('direct')
     await page.receives('hello')
@@ -48,7 +48,7 @@ it('reaches Chromium through the relay when WebRTC is off, and reports why', asy
   ]
 
   await page.joins(edge.url, name)
-  expect(await (await node.join(name)).channel('chat').send('hello')).toMatchObject({
+  expect(await (await node.room(name).ready).channel('chat').send('hello')).toMatchObject({
     via: 'relay',
   })
   await expect

@@ -11,7 +11,7 @@ import type { Endpoint } from '../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
 import { requireDht } from '../../client/dht/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { FrameSocket } from '../../client/node/frame-socket.ts'
 import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
@@ -26,7 +26,7 @@ import { reportOf } from '../support/report.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'
 
 interface Member {
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly finder: PeerFinder
   readonly events: string[]
 }
@@ -224,7 +224,7 @@ it('refuses a peer whose id differs from the one in its address, and ids that `a
  * Dials the victim as an attacker who has captured the group's tag. If `claimed` is given, the
  * attacker claims that peer's id.
  */
-async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
+async function intrude(victim: ReadyWaypost, name: string, claimed?: ReadyWaypost) {
   const host = getFeatureHost(await openNode(NO_EDGE, { webrtc: false }), 'node')
   const { bytes } = getFeatureHost(claimed ?? victim, 'node').self
   const liar = Object.create(host, claimed ? { self: { value: { ...host.self, bytes } } } : {})
@@ -386,5 +386,5 @@ it('explains what is wrong with invalid arguments to findPeers', async () => {
   expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow(
     'must be an array of addresses',
   )
-  expect(() => findPeers({} as Waypost, 'group')).toThrow("connect() from 'waypost/node'")
+  expect(() => findPeers({} as ReadyWaypost, 'group')).toThrow("connect() from 'waypost/node'")
 })

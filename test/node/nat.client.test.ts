@@ -7,8 +7,9 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { observeNat } from '../../client/core/webrtc/node-stun.ts'
 import { interfaceHosts } from '../../client/node/local-addresses.ts'
 import { RtcConnection } from '../../client/node/rtc-connection.ts'
-import { connect, nodeStatus } from '../../client/node.ts'
+import { nodeStatus } from '../../client/node.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect } from '../support/node-client.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
 import { areDirect, openNode } from './peers.ts'
 
@@ -72,7 +73,7 @@ it('shows the type of NAT and its step in the status, even if the edge names its
   onTestFinished(() => alice.close())
   const bob = await openNode(edge.url)
   for (const waypost of [alice, bob]) {
-    await waypost.join('lobby')
+    await waypost.room('lobby').ready
   }
 
   await areDirect('tcp', alice, bob)

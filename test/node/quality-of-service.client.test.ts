@@ -21,10 +21,10 @@ it('resolves a topic message once three subscribers have confirmed it, and times
 }, async () => {
   const name = newRoom()
   const waypost = await open()
-  const publisher = await openTopic(waypost, name)
+  const publisher = await openTopic(waypost, name).ready
   const inboxes: unknown[][] = [[], [], []]
   for (const inbox of inboxes) {
-    ;(await openTopic(await open(), name)).on('message', (text) => inbox.push(text))
+    ;(await openTopic(await open(), name).ready).on('message', (text) => inbox.push(text))
   }
 
   // Only neighbours can confirm. On a loaded machine, a first attempt to link can fail, and the
@@ -50,8 +50,8 @@ it('resolves a topic message once three subscribers have confirmed it, and times
 it('sends a critical message over both paths and delivers it once, and delivers datagrams on the direct path', async () => {
   const [name, ada, bob] = [newRoom(), await open(), await open()]
   const [from, to] = [
-    (await ada.join(name)).channel('alarm'),
-    (await bob.join(name)).channel('alarm'),
+    (await ada.room(name).ready).channel('alarm'),
+    (await bob.room(name).ready).channel('alarm'),
   ]
   const received: unknown[] = []
   to.on('message', (text) => void received.push(text))

@@ -2,10 +2,10 @@
 // plain node-datachannel as the baseline. The receiver measures the time.
 
 import type { Page } from 'playwright-core'
-import type { NodeOptions } from '../../client/node.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun } from '../support/long-run.ts'
+import type { NodeOptions } from '../support/node-client.ts'
 import { type Agent, startAgent } from './agent.ts'
 
 const RATIO_MIN = 0.8
@@ -111,7 +111,7 @@ async function toNode(
 async function toPage(from: Agent, page: Page, edge: string, bytes: number): Promise<number> {
   const id = await page.evaluate(async (edge) => {
     const waypost = await sdk.connect(edge)
-    const room = await waypost.join(waypost.id)
+    const room = await waypost.room(waypost.id).ready
     globalThis.arrived = new Promise((resolve) => {
       room.channel('bytes').on('stream', async ({ readable }) => {
         let beganMs = 0

@@ -9,12 +9,13 @@ import { configure } from '../../client/connections/index.ts'
 import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost, nowMs } from '../../client/core/index.ts'
 import { getLinks } from '../../client/core/internals.ts'
-import type { Waypost } from '../../client/index.ts'
-import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
+import { nodeStatus } from '../../client/node.ts'
 import { frameHeader } from '../../protocol/node/frames.ts'
 import { SILENT_SOCKETS_MAX } from '../../protocol/node/limits.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { comingFrom, LocalEdge } from '../support/local-edge.ts'
+import { connect, type NodeOptions } from '../support/node-client.ts'
 import { areDirect, openNode, transportsOf, viaBetween } from './peers.ts'
 
 let edge: LocalEdge
@@ -25,13 +26,13 @@ beforeAll(async () => {
 afterAll(() => edge?.stop())
 
 async function meet(
-  first: NodeOptions | Waypost,
-  second: NodeOptions | Waypost,
-): Promise<[Waypost, Waypost]> {
+  first: NodeOptions | ReadyWaypost,
+  second: NodeOptions | ReadyWaypost,
+): Promise<[ReadyWaypost, ReadyWaypost]> {
   const name = newRoom()
-  const open = async (given: NodeOptions | Waypost) => {
+  const open = async (given: NodeOptions | ReadyWaypost) => {
     const waypost = 'id' in given ? given : await openNode(edge.url, given)
-    await waypost.join(name)
+    await waypost.room(name).ready
     return waypost
   }
 

@@ -42,7 +42,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
   await alice.reaches(bob, 'direct')
   await bob.reaches(alice, 'direct')
   await carol.joins([first.url, second.url], 'others')
-  await bob.page.evaluate(async () => void (await tab.waypost.join('others')))
+  await bob.page.evaluate(async () => void (await tab.waypost.room('others').ready))
   await expect.poll(() => recommendedEdges(bob)).toEqual([`${second.url}/`])
   expect(await recommendedEdges(alice)).toEqual([])
 
@@ -58,7 +58,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
   await expect
     .poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 })
     .toBe('connected')
-  await carol.page.evaluate(async () => void (await tab.waypost.join('both')))
+  await carol.page.evaluate(async () => void (await tab.waypost.room('both').ready))
   await expect
     .poll(() => alice.page.evaluate(() => tab.room.peers.length), { timeout: 30_000 })
     .toBe(2)

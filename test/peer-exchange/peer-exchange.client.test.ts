@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type DhtPeer, openPeer } from '../dht/clients.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -35,12 +35,12 @@ const as = (identity: string) => ({ identity, directory })
 const both = () => [first.url, second.url]
 
 /** Returns the edges that peers recommended. */
-const recommendedEdges = (waypost: Waypost) =>
+const recommendedEdges = (waypost: ReadyWaypost) =>
   (reportOf(waypost).edges ?? []).flatMap(({ url, discovered, inUse }) =>
     discovered ? [{ url, inUse }] : [],
   )
 
-const uses = (waypost: Waypost, edge: LocalEdge) =>
+const uses = (waypost: ReadyWaypost, edge: LocalEdge) =>
   expect.poll(() => waypost.status().edge, { timeout: 30_000 }).toBe(`${edge.url}/`)
 
 describe('a client that is configured with one edge', () => {
@@ -49,7 +49,7 @@ describe('a client that is configured with one edge', () => {
   }, async () => {
     const [alice, bob] = [await openClient(first.url, as('alice')), await openClient(both())]
     const room = newRoom()
-    await Promise.all([alice.join(room), bob.join(room)])
+    await Promise.all([alice.room(room).ready, bob.room(room).ready])
     await expect
       .poll(() => recommendedEdges(alice))
       .toEqual([{ url: `${second.url}/`, inUse: false }])
@@ -60,7 +60,7 @@ describe('a client that is configured with one edge', () => {
       const again = await openClient(first.url, as('alice'))
       expect(again.id).toBe(alice.id)
       await uses(again, second)
-      const [here] = await Promise.all([again.join(room), uses(bob, second)])
+      const [here] = await Promise.all([again.room(room).ready, uses(bob, second)])
       await expect
         .poll(() => here.peers.some(({ id }) => id === bob.id), { timeout: 30_000 })
         .toBe(true)
@@ -71,7 +71,7 @@ describe('a client that is configured with one edge', () => {
 
       // A new client does not know about the second edge, so it cannot join.
       const stranger = await openClient(first.url)
-      expect(await codeOf(stranger.join(room, { timeoutMs: 1_500 }))).toBe('edge-unreachable')
+      expect(await codeOf(stranger.room(room, { timeoutMs: 1_500 }).ready)).toBe('edge-unreachable')
     } finally {
       await first.up()
     }
@@ -82,7 +82,7 @@ describe('a client that is configured with one edge', () => {
   }, async () => {
     const [alice, bob] = [await openClient(first.url), await openClient(both())]
     const room = newRoom()
-    const [here] = await Promise.all([alice.join(room), bob.join(room)])
+    const [here] = await Promise.all([alice.room(room).ready, bob.room(room).ready])
     await expect.poll(() => recommendedEdges(alice).length).toBe(1)
     await first.kill()
 
@@ -105,7 +105,7 @@ describe('peers()', () => {
     const room = newRoom()
     await carol.dht.announce({ rooms: [room], region: 'apac', mailbox: true })
     await bob.dht.announce({ rooms: [room], region: 'weur' })
-    await Promise.all([bob.waypost.join(room), carol.waypost.join(room)])
+    await Promise.all([bob.waypost.room(room).ready, carol.waypost.room(room).ready])
 
     // Carol sends Bob her own announcement.
     await expect
@@ -122,7 +122,7 @@ describe('peers()', () => {
         : real(input, init)
 
     try {
-      await alice.waypost.join(room)
+      await alice.waypost.room(room).ready
       await expect
         .poll(async () => (await alice.dht.peers()).map(({ peer }) => peer).sort(), {
           timeout: 20_000,

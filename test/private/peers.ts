@@ -2,7 +2,7 @@
 // edge.
 
 import { openSuite } from '../../client/core/identity/open-suite.ts'
-import type { ConnectOptions, Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import {
   openPrivateRoutes,
   type PrivateChannel,
@@ -11,10 +11,11 @@ import {
 } from '../../client/private/index.ts'
 import { pureHash } from '../../protocol/core/crypto/noble-classical.ts'
 import { toySuite } from '../sim/toy-suite.ts'
+import type { ConnectOptions } from '../support/connect.ts'
 import { connect } from '../support/connect.ts'
 
 export interface PrivatePeer {
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly routes: PrivateRoutes
   readonly tips: PrivateChannel<string, string>
   readonly received: {

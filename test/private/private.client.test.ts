@@ -6,10 +6,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import type { ConnectOptions } from '../../client/index.ts'
 import { openPrivateRoutes, type PrivateRoutesOptions } from '../../client/private/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf } from '../support/clients.ts'
+import type { ConnectOptions } from '../support/connect.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './peers.ts'
 
@@ -111,7 +111,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
 
   it('reach a room member by its id, and change the access key when that member is blocked', async () => {
     const [ada, bob] = [user(3), user(4)]
-    const rooms = [await ada.waypost.join('both'), await bob.waypost.join('both')]
+    const rooms = [await ada.waypost.room('both').ready, await bob.waypost.room('both').ready]
     await until(() => expect(rooms[0]?.peers).toHaveLength(1))
     await rooms[0]?.channel('hello').send('hello', { to: bob.waypost.id })
     await until(() =>

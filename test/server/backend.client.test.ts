@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { PrekeyPublisher } from '../../client/mail/prekeys.ts'
 import {
   type Backend,
@@ -31,7 +31,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-function inboxOf(waypost: Waypost) {
+function inboxOf(waypost: ReadyWaypost) {
   const received: { message: unknown; from: string | undefined }[] = []
   waypost.channel('alerts').on('message', (message, { from }) => {
     received.push({ message, from: from.userId })

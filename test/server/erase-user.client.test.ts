@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { createBackend, createToken } from '../../client/server/index.ts'
 import { listDevices, replaceIdentity } from '../../client/users.ts'
 import { codeOf, openClient } from '../support/clients.ts'
@@ -21,14 +21,14 @@ afterAll(() => edge.stop())
 const backend = () => createBackend(SECRETS, { edge: edge.url })
 const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)
 
-async function withMailbox(browser: Browser): Promise<Waypost> {
+async function withMailbox(browser: Browser): Promise<ReadyWaypost> {
   const waypost = await browser.connect()
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
   return waypost
 }
 
 /** Resolves to the number of rows that the identity's mailboxes store. */
-async function mailboxRows({ id }: Waypost): Promise<number> {
+async function mailboxRows({ id }: ReadyWaypost): Promise<number> {
   return (await fetch(`${edge.url}/mailbox-rows?id=${id}`)).json() as Promise<number>
 }
 
@@ -39,7 +39,7 @@ it("ends a user's access, and erases their devices, mail, list of documents and 
   const eve = await withMailbox(laptop)
   await (await withMailbox(phone)).close()
 
-  const [room] = await Promise.all([ada.join('acme/hall'), eve.join('acme/hall')])
+  const [room] = await Promise.all([ada.room('acme/hall').ready, eve.room('acme/hall').ready])
   await expect.poll(() => room.peers.length).toBe(1)
   await (await openDocument(eve, 'notes')).sync()
   expect(await listDocuments(eve)).toHaveLength(1)
@@ -85,7 +85,7 @@ it('lets neither an old token nor another account bring the identity back', asyn
   const identity = { name: eveId, secret: () => secretOf(eveId) }
   const join = async (token: string, device: number) => {
     const options = { token: () => token, identity, directory: deviceDirectory(device) }
-    await (await openClient(edge.url, options)).join('acme/hall')
+    await (await openClient(edge.url, options)).room('acme/hall').ready
   }
   const otherAccount = await createToken(TOKEN_SECRET, { userId: newUser('mallory') })
   expect(await codeOf(join(token, 1))).toBe('not-allowed')

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import type { LoggedInWaypost, Waypost } from '../../client/index.ts'
+import type { LoggedInWaypost, ReadyWaypost } from '../../client/index.ts'
 import type { LoginAccess } from '../../client/server/index.ts'
 import type { Topology } from '../../protocol/monitoring/topology.ts'
 import { codeOf } from '../support/clients.ts'
@@ -38,13 +38,13 @@ async function openPage(access: Partial<LoginAccess>, userId = newUser()) {
 /** Resolves once the user has been refused `acme/board`, and the client is in its waiting room. */
 async function openRefusedPage(userId?: string) {
   const page = await openPage({ rooms: [] }, userId)
-  expect(await codeOf(page.waypost.join('acme/board'))).toBe('not-allowed')
+  expect(await codeOf(page.waypost.room('acme/board').ready)).toBe('not-allowed')
   await expect.poll(() => getWaitingRoom(page.waypost)?.state).toBe('connected')
 
   return page
 }
 
-function getWaitingRoom(waypost: Waypost) {
+function getWaitingRoom(waypost: ReadyWaypost) {
   const rooms = [...getClient(waypost).rooms.all]
   return rooms.find(({ name }) => name.startsWith('waypost/waiting/'))
 }
@@ -52,7 +52,7 @@ function getWaitingRoom(waypost: Waypost) {
 describe('access that returns', () => {
   it('is announced to a user who was removed, and has no other socket', async () => {
     const { browser, waypost, onAccess, changeAccess } = await openPage({})
-    const room = await waypost.join('acme/board')
+    const room = await waypost.room('acme/board').ready
 
     await changeAccess({ rooms: [] })
     await expect.poll(() => room.error?.code).toBe('not-allowed')
@@ -68,7 +68,7 @@ describe('access that returns', () => {
     await changeAccess({ rooms: ['acme/*'] })
     await expect.poll(() => onAccess).toHaveBeenCalledOnce()
     await expect.poll(() => waypost.status().online).toBe(false) // It no longer waits at the edge.
-    await waypost.join('acme/board')
+    await waypost.room('acme/board').ready
   })
 
   it('is announced for each of the rooms and documents that were refused', async () => {
@@ -85,7 +85,7 @@ describe('access that returns', () => {
 
   it('is announced when the user gains a right', async () => {
     const { waypost, onAccess, changeAccess } = await openPage({ rights: ['join'] })
-    await waypost.join('acme/board')
+    await waypost.room('acme/board').ready
 
     await changeAccess({ rights: ['join', 'send'] })
     await expect.poll(() => onAccess).toHaveBeenCalledOnce()
@@ -95,7 +95,7 @@ describe('access that returns', () => {
     const { browser, waypost, onAccess } = await openRefusedPage()
 
     Object.assign(browser.session as LoginAccess, { rooms: ['a-new-name-in-each-grant'] })
-    expect(await codeOf(waypost.join('acme/board'))).toBe('not-allowed')
+    expect(await codeOf(waypost.room('acme/board').ready)).toBe('not-allowed')
     expect(onAccess).not.toHaveBeenCalled()
   })
 })
@@ -149,7 +149,7 @@ describe('a waiting room', () => {
   it('does not appear on the dashboard, and neither does its user', async () => {
     const refused = await openRefusedPage()
     const { waypost } = await openPage({})
-    await waypost.join('acme/visible')
+    await waypost.room('acme/visible').ready
 
     const readTopology = async () =>
       (await (await fetch(`${edge.url}/network/topology`)).json()) as Topology
@@ -172,7 +172,7 @@ describe('a waiting room', () => {
     await getWaitingRoom(waypost)?.leave()
     await expect.poll(() => getWaitingRoom(waypost)).toBeUndefined()
 
-    expect(await codeOf(waypost.join('acme/board'))).toBe('not-allowed')
+    expect(await codeOf(waypost.room('acme/board').ready)).toBe('not-allowed')
     await expect.poll(() => getWaitingRoom(waypost)?.state).toBe('connected')
   })
 

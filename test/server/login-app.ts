@@ -1,6 +1,6 @@
 // An application with logins, whose only route for Waypost is the login handler.
 
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { type Backend, createBackend, type LoginAccess } from '../../client/server/index.ts'
 import type { LoginGrant, LoginRequest } from '../../protocol/core/access/login.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -53,7 +53,7 @@ export class Browser {
     return this.backend.authorize(new Request(HANDLER_URL, init), this.session)
   }
 
-  connect(options: NodeOptions = {}): Promise<Waypost> {
+  connect(options: NodeOptions = {}): Promise<ReadyWaypost> {
     return openClient(this.#edge, { auth: this.auth, directory: this.directory, ...options })
   }
 

@@ -7,12 +7,13 @@ import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachments } from '../../client/attachments.ts'
 import { openDht } from '../../client/dht.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
-import type { ConnectOptions, Room, Waypost } from '../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { type Access, createBackend } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { findUser } from '../../client/users.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
+import type { ConnectOptions } from '../support/connect.ts'
 import { waitOutMidnight } from '../support/midnight.ts'
 import { SAMPLES } from '../support/samples.ts'
 import { withAccess } from '../support/tokens.ts'
@@ -77,7 +78,7 @@ async function openPage(userId: string) {
   const connect = (_: string, options: ConnectOptions) =>
     openClient(edge.url, { ...options, ...deviceOf(userId) })
 
-  const page = await runSample<{ waypost: Waypost; lobby: Room }>(
+  const page = await runSample<{ waypost: ReadyWaypost; lobby: ReadyRoom }>(
     SAMPLES.customersPage,
     { connect, location },
     '{ waypost, lobby }',
@@ -91,7 +92,7 @@ const enter = (network: string, access: Access) =>
 
 const enterAsUser = (network: string, userId: string) => enter(network, { network, userId })
 
-function collect(owner: Pick<Room, 'channel'> | Waypost, channel: string): unknown[] {
+function collect(owner: Pick<ReadyRoom, 'channel'> | ReadyWaypost, channel: string): unknown[] {
   const messages: unknown[] = []
   owner.channel(channel).on('message', (message) => void messages.push(message))
   return messages
@@ -110,7 +111,7 @@ it('creates no object for a network that no token names', async () => {
   }
 
   const eve = await enter('invented', { network: 'globex', userId: 'eve' })
-  expect(await codeOf(eve.join('lobby'))).toBe('not-allowed')
+  expect(await codeOf(eve.room('lobby').ready)).toBe('not-allowed')
   expect(await codeOf(openDocument(eve, { room: 'lobby' }).then((copy) => copy.sync()))).toBe(
     'not-allowed',
   )
@@ -138,9 +139,9 @@ it.each<[string, Access]>([
 ])('opens no room, document, topic or directory for a token that names %s', async (_, access) => {
   const eve = await enter('acme', access)
   const attempts = [
-    eve.join('lobby'),
+    eve.room('lobby').ready,
     openDocument(eve, { room: 'lobby' }).then((copy) => copy.sync()),
-    openTopic(eve, 'news'),
+    openTopic(eve, 'news').ready,
     findUser(eve, 'ada'),
     attachments.upload(eve, new Blob(['x'])),
   ]
@@ -201,7 +202,7 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
 
   // The page that she had left open must not end her login at the new customer.
   await before.waypost.signOut({ discardUnsent: true })
-  await (await logIn('mia')).join('lobby')
+  await (await logIn('mia')).room('lobby').ready
 
   const bobsCopy = await openDocument(bob, handbook.url)
   await bobsCopy.sync()
@@ -217,7 +218,7 @@ it('starts offline in the network of the last login', async () => {
   expect([ada.id, ada.userId]).toEqual([id, 'ada'])
 
   const { lobby } = await openPage('bob')
-  await ada.join('lobby')
+  await ada.room('lobby').ready
   await expect.poll(() => lobby.peers.map(({ userId }) => userId)).toEqual(['ada'])
 })
 
@@ -245,7 +246,7 @@ it('backs up networks that are not listed', async () => {
 
 describe('budgets', () => {
   /** Has one new user after another spend all they can, until a new one can spend nothing. */
-  async function exhaust(network: string, spend: (user: Waypost) => Promise<string>) {
+  async function exhaust(network: string, spend: (user: ReadyWaypost) => Promise<string>) {
     for (let count = 0; count < 30; count++) {
       const user = await enterAsUser(network, `user-${count}`)
       if ((await spend(user)) === 'quota') {
@@ -262,11 +263,11 @@ describe('budgets', () => {
   const tryAs = async (
     network: string,
     userId: string,
-    spend: (user: Waypost) => Promise<string>,
+    spend: (user: ReadyWaypost) => Promise<string>,
   ) => spend(await enterAsUser(network, userId))
 
   it('of attachments are separate, and a larger one serves more users instead of the same ones', async () => {
-    const upload = (user: Waypost) => codeOf(attachments.upload(user, new Blob(['x'])))
+    const upload = (user: ReadyWaypost) => codeOf(attachments.upload(user, new Blob(['x'])))
     await exhaust('globex', upload)
     expect(await tryAs('acme', 'user-0', upload)).toBe('none')
 
@@ -279,7 +280,7 @@ describe('budgets', () => {
   }, 90_000)
 
   it('of writes are separate, and the health check names the network that has run out', async () => {
-    const write = async (user: Waypost) =>
+    const write = async (user: ReadyWaypost) =>
       codeOf((await openDht(user)).put(crypto.getRandomValues(new Uint8Array(10))))
 
     // This is one write for each user.

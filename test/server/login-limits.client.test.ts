@@ -5,7 +5,7 @@ import { hash, randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import { requestDirectory } from '../../client/users/requests.ts'
 import { replaceIdentity } from '../../client/users.ts'
@@ -59,7 +59,7 @@ it("does not let a device put its login on another one's record", async () => {
 })
 
 /** Enrols made-up devices until both the user's budget and its reserve are used up. */
-async function drainReserve(thief: Waypost): Promise<void> {
+async function drainReserve(thief: ReadyWaypost): Promise<void> {
   const host = getFeatureHost(thief, 'users')
   let withNewToken = true
 

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { moveDocuments } from '../../client/document-mover.ts'
 import { openDocument, undeleteDocument } from '../../client/documents/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
 
@@ -31,14 +31,14 @@ afterAll(() => edge.stop())
 
 const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)
 
-async function writeNotes(waypost: Waypost): Promise<void> {
+async function writeNotes(waypost: ReadyWaypost): Promise<void> {
   const notes = await openDocument(waypost, 'notes')
   notes.doc.getText().insert(0, 'the plan')
   await notes.sync()
   await notes.close()
 }
 
-async function readNotes(waypost: Waypost): Promise<string> {
+async function readNotes(waypost: ReadyWaypost): Promise<string> {
   const notes = await openDocument(waypost, 'notes')
   await notes.sync()
   return notes.doc.getText().toString()
@@ -58,7 +58,7 @@ it('does not let a removed device enrol again with its old cookie, or with a tok
   const racer = await openClient(edge.url, {
     token: () => createToken(TOKEN_SECRET, { ...stolen.session }),
   })
-  expect(await codeOf(racer.join('acme/board'))).toBe('not-allowed')
+  expect(await codeOf(racer.room('acme/board').ready)).toBe('not-allowed')
 })
 
 it('recovers from a thief who keeps its login until the last moment, and ignores its removal', async () => {
@@ -76,7 +76,7 @@ it('recovers from a thief who keeps its login until the last moment, and ignores
   const lurker = await openClient(edge.url, {
     token: () => (isSilent ? new Promise<never>(() => {}) : token),
   })
-  const [room] = await Promise.all([bob.join('acme/hall'), lurker.join('acme/hall')])
+  const [room] = await Promise.all([bob.room('acme/hall').ready, lurker.room('acme/hall').ready])
   await expect.poll(() => room.peers.length).toBe(1)
 
   isSilent = true
@@ -120,13 +120,13 @@ it('revokes nothing when asked to remove a device that does not exist', async ()
 
   expect(await codeOf(removeDevice(ada, ada.id))).toBe('not-found')
 
-  await (await openClient(edge.url, { token: () => token })).join('acme/board')
+  await (await openClient(edge.url, { token: () => token })).room('acme/board').ready
 })
 
 it('signs out everywhere without a client, when a thief keeps all four devices online', async () => {
   const adaId = newUser('ada')
   const { session } = await loggedIn(adaId)
-  const thieves: Waypost[] = []
+  const thieves: ReadyWaypost[] = []
   while (thieves.length < 4) {
     const thief = await Object.assign(new Browser(edge.url), { session }).connect()
     await expect.poll(() => reportOf(thief).mail?.state).not.toMatch(/opening|waiting|connecting/)

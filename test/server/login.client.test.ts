@@ -5,8 +5,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { getClient } from '../../client/core/client.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { connect, type LoggedInWaypost } from '../../client/index.ts'
-import { connect as connectNode } from '../../client/node/index.ts'
+import { type LoggedInWaypost } from '../../client/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import {
   listDevices,
@@ -15,7 +14,9 @@ import {
   signOutEverywhere,
 } from '../../client/users.ts'
 import { codeOf } from '../support/clients.ts'
+import { connect } from '../support/connect.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect as connectNode } from '../support/node-client.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { closeErrorOf, newUser } from '../support/users.ts'
@@ -37,7 +38,7 @@ describe('a page load', () => {
     for (const _load of ['first', 'second']) {
       const waypost = await browser.connect()
       const opening = ['a', 'b', 'c'].map((name) => openDocument(waypost, name))
-      await waypost.join('acme/board')
+      await waypost.room('acme/board').ready
       await Promise.all((await Promise.all(opening)).map((document) => document.sync()))
       await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 
@@ -52,11 +53,11 @@ describe('a page load', () => {
   it('asks again for a room that its token does not list', async () => {
     const browser = await loggedIn(newUser())
     const waypost = await browser.connect()
-    expect(await codeOf(waypost.join('new-team'))).toBe('not-allowed')
+    expect(await codeOf(waypost.room('new-team').ready)).toBe('not-allowed')
 
     Object.assign(browser.session ?? {}, { rooms: ['new-team'] })
 
-    expect(await codeOf(waypost.join('new-team'))).toBe('none')
+    expect(await codeOf(waypost.room('new-team').ready)).toBe('none')
   })
 
   it('starts offline as the last user, unless there is none', async () => {
@@ -72,7 +73,7 @@ describe('a page load', () => {
     expect(await codeOf(phone.connect())).toBe('edge-unreachable')
 
     laptop.isOffline = false
-    await offline.join('acme/board')
+    await offline.room('acme/board').ready
   })
 
   it("knows the user's claims before any join, follows them, and has them offline", async () => {
@@ -84,7 +85,7 @@ describe('a page load', () => {
     waypost.on('status', () => {
       announced = waypost.claims
     })
-    await waypost.join('acme/board')
+    await waypost.room('acme/board').ready
     Object.assign(browser.session ?? {}, { claims: { role: 'viewer' } })
     await browser.backend.revoke(waypost.userId)
     await expect.poll(() => announced).toEqual({ role: 'viewer' })
@@ -157,7 +158,7 @@ describe('a page load', () => {
 
     await browser.logIn(bobId)
     const bob = await browser.connect()
-    await codeOf(ada.join('elsewhere'))
+    await codeOf(ada.room('elsewhere').ready)
 
     expect(bob.userId).toBe(bobId)
     expect(bob.id).not.toBe(ada.id)
@@ -166,7 +167,7 @@ describe('a page load', () => {
     // Ada's page must not be able to end Bob's login.
     await ada.signOut()
     expect((await browser.ask({ action: 'sign-out', userId: adaId })).userId).toBe(bobId)
-    await bob.join('acme/board')
+    await bob.room('acme/board').ready
   })
 
   it('takes the secret from the page if the server has none', async () => {
@@ -307,7 +308,7 @@ describe('ending a login', () => {
   it('renews no socket with the token that signing out has revoked', async () => {
     const browser = await loggedIn(newUser())
     const waypost = await browser.connect()
-    await waypost.join('acme/board')
+    await waypost.room('acme/board').ready
     const notes = await openDocument(waypost, 'notes')
     await notes.sync()
     const spy = vi.spyOn(globalThis, 'fetch')
@@ -380,7 +381,7 @@ describe('ending a login', () => {
     const [laptop, phone] = [await loggedIn(adaId), await loggedIn(adaId)]
     const clients = [await laptop.connect(), await phone.connect()] as const
     const closed = Promise.all(clients.map(closeErrorOf))
-    await Promise.all(clients.map((each) => each.join('acme/board')))
+    await Promise.all(clients.map((each) => each.room('acme/board').ready))
 
     await (caller === 'a page'
       ? signOutEverywhere(clients[0])
@@ -395,7 +396,10 @@ describe('ending a login', () => {
     const adaId = newUser('ada')
     const browser = await loggedIn(adaId)
     const waypost = await browser.connect()
-    const [lost, kept] = [await waypost.join('acme/lost'), await waypost.join('acme/kept')]
+    const [lost, kept] = [
+      await waypost.room('acme/lost').ready,
+      await waypost.room('acme/kept').ready,
+    ]
 
     Object.assign(browser.session ?? {}, { rooms: ['acme/kept'] })
     await browser.backend.revoke(adaId)
@@ -414,6 +418,6 @@ describe('ending a login', () => {
     expect(await codeOf(replaceIdentity(laptop))).toBe('unsupported')
     expect(await codeOf(signOutEverywhere(laptop))).toBe('unsupported')
     expect(await codeOf(browser.backend.signOutEverywhere(adaId))).toBe('unsupported')
-    await laptop.join('acme/board')
+    await laptop.room('acme/board').ready
   })
 })

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
-import { SERVER_USER_ID, type Waypost } from '../../client/index.ts'
+import { type ReadyWaypost, SERVER_USER_ID } from '../../client/index.ts'
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
@@ -25,12 +25,12 @@ async function call(method: string, ...args: unknown[]) {
 
 const logIn = (userId: string) => openUser(edge.url, userId, 1, { token: () => userId })
 
-const hasMailbox = (waypost: Waypost) =>
+const hasMailbox = (waypost: ReadyWaypost) =>
   expect.poll(() => waypost.status().report).toMatchObject({ mail: { state: 'open' } })
 
 it('lists and reaches the members of a room, without asking the hook', async () => {
   const name = newRoom()
-  const room = await (await openClient(edge.url, { token: () => 'ada' })).join(name)
+  const room = await (await openClient(edge.url, { token: () => 'ada' })).room(name).ready
   const senders: unknown[] = []
   room.channel('toasts').on('message', (_, { from }) => senders.push(from.userId))
 
@@ -41,7 +41,7 @@ it('lists and reaches the members of a room, without asking the hook', async () 
 
 it("the hook cannot give a user the server's id", async () => {
   const impostor = await openClient(edge.url, { token: () => SERVER_USER_ID })
-  expect(await codeOf(impostor.join(newRoom()))).toBe('not-allowed')
+  expect(await codeOf(impostor.room(newRoom()).ready)).toBe('not-allowed')
 })
 
 it('cannot write to a user who has never logged in without IDENTITY_SECRET', async () => {

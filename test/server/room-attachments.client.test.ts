@@ -23,7 +23,7 @@ const visitor = (access: Access) => openClient(edge.url, withAccess({ documents:
 it('follow the access to the room', async () => {
   const room = `acme/${newRoom()} ?&%#`
   const ada = await visitor({ rooms: ['acme/*'] })
-  const attachment = await (await openDocument(await ada.join(room))).attach(photo)
+  const attachment = await (await openDocument(await ada.room(room).ready)).attach(photo)
 
   const reader = await visitor({ readOnly: ['acme/*'] })
   expect(await (await attachments.download(reader, attachment)).text()).toBe('a photo')

@@ -12,8 +12,7 @@ import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { findRoomAccess } from '../../client/documents/room-document.ts'
-import type { Waypost } from '../../client/index.ts'
-import { connect } from '../../client/node.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -23,6 +22,7 @@ import { skipSlowUpdate, slowUpdate } from '../documents/slow-update.ts'
 import { closeDiscarding, codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect } from '../support/node-client.ts'
 import { passFor } from '../support/passes.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { newUser, openUser, withOutage } from '../support/users.ts'
@@ -42,7 +42,7 @@ const backend = () => createBackend({ TOKEN_SECRET }, { edge: edge.url })
 const visitor = (access: Access) => openClient(edge.url, withAccess(access))
 
 /** Resolves to the key that this client has for the room's document. */
-const keyOf = (waypost: Waypost, name: string) =>
+const keyOf = (waypost: ReadyWaypost, name: string) =>
   findRoomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, {})
 
 /** Tries an access key with a token that may enter every room. */
@@ -61,7 +61,7 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   const initial = (doc: Y.Doc) => doc.getText('body').insert(0, 'agenda')
   const open = async (access: Access) => {
     const waypost = await visitor({ rooms: ['acme/*'], documents: [], ...access })
-    return openDocument(await waypost.join(name), { initial })
+    return openDocument(await waypost.room(name).ready, { initial })
   }
 
   const [ada, bob] = await Promise.all([open({ userId: 'ada' }), open({})])
@@ -227,7 +227,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
 it('reopens offline, asks for no key on a reload, and sends old edits in the background', async () => {
   const [room, ada] = [newRoom(), newUser('ada')]
   const first = await openUser(edge.url, ada)
-  const original = await openDocument(await first.join(room))
+  const original = await openDocument(await first.room(room).ready)
   body(original).insert(0, 'online')
   await original.sync()
   await first.close()
@@ -270,7 +270,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
     })
 
     onTestFinished(() => closeDiscarding(waypost))
-    return { waypost, document: await openDocument(await waypost.join(name)) }
+    return { waypost, document: await openDocument(await waypost.room(name).ready) }
   }
 
   const [writer, reader] = [await open({}), await open({ readOnly: [name] })]
@@ -289,7 +289,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
 it("takes its key from the room's password, also where there are tokens", async () => {
   const [name, password] = [newRoom(), crypto.randomUUID()]
   for (const connectTo of [() => openClient(openEdge.url), () => visitor({ documents: [] })]) {
-    const first = await openDocument(await (await connectTo()).join(name, { password }))
+    const first = await openDocument(await (await connectTo()).room(name, { password }).ready)
     body(first).insert(0, 'secret')
     await first.sync()
 
@@ -302,7 +302,7 @@ it("takes its key from the room's password, also where there are tokens", async 
 })
 
 it('says what is missing in a room with neither a password nor tokens', async () => {
-  const room = await (await openClient(openEdge.url)).join(newRoom())
+  const room = await (await openClient(openEdge.url)).room(newRoom()).ready
   await expect(openDocument(room)).rejects.toMatchObject({
     code: 'not-allowed',
     message: expect.stringContaining('neither a password nor tokens'),

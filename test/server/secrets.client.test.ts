@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import * as Y from 'yjs'
 import { type Attachment, attachments } from '../../client/attachments.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { SERVER_USER_ID, type Waypost } from '../../client/index.ts'
+import { type ReadyWaypost, SERVER_USER_ID } from '../../client/index.ts'
 import { createBackend } from '../../client/server/index.ts'
 import { findUser, replaceIdentity } from '../../client/users.ts'
 import { body, shows, text } from '../documents/helpers.ts'
@@ -39,7 +39,7 @@ async function startEdge(vars: EdgeVars): Promise<LocalEdge> {
 const logIn = (edge: LocalEdge, secrets: object, userId: string) =>
   new Browser(edge.url, secrets).logIn(userId)
 
-function collectAlerts(waypost: Waypost): unknown[] {
+function collectAlerts(waypost: ReadyWaypost): unknown[] {
   const alerts: unknown[] = []
   waypost.channel('alerts').on('message', (alert, { from }) => alerts.push([from.userId, alert]))
   return alerts

@@ -5,27 +5,27 @@ import {
   type ErrorCode,
   type ErrorReason,
   type Fields,
-  type Room,
-  type Waypost,
+  type ReadyRoom,
+  type ReadyWaypost,
   WaypostError,
 } from '../../client/index.ts'
 import { connect, type NodeOptions } from './relay-client.ts'
 
-const clients: Waypost[] = []
+const clients: ReadyWaypost[] = []
 
 afterEach(async () => {
   await Promise.all(clients.splice(0).map((waypost) => closeDiscarding(waypost)))
 })
 
 /** Closes a client or a document in which a test may have left unsaved edits on purpose. */
-export async function closeDiscarding(opened: Pick<Waypost, 'close'>): Promise<void> {
+export async function closeDiscarding(opened: Pick<ReadyWaypost, 'close'>): Promise<void> {
   expect(['none', 'unsent-work']).toContain(await codeOf(opened.close()))
 }
 
 export async function openClient(
   edge: string | readonly string[],
   options?: NodeOptions,
-): Promise<Waypost> {
+): Promise<ReadyWaypost> {
   const waypost = await connect(edge, options)
   clients.push(waypost)
   return waypost
@@ -38,15 +38,15 @@ export async function openClient(
 export async function openRoom<Presence extends object = Fields>(
   edge: string,
   presences: readonly Partial<Presence>[],
-): Promise<{ name: string; clients: Waypost[]; rooms: Room<Presence>[] }> {
+): Promise<{ name: string; clients: ReadyWaypost[]; rooms: ReadyRoom<Presence>[] }> {
   const name = newRoom()
-  const clients: Waypost[] = []
-  const rooms: Room<Presence>[] = []
+  const clients: ReadyWaypost[] = []
+  const rooms: ReadyRoom<Presence>[] = []
 
   for (const presence of presences) {
     const waypost = await openClient(edge)
     clients.push(waypost)
-    rooms.push(await waypost.join(name, { presence: presence as Presence }))
+    rooms.push(await waypost.room(name, { presence: presence as Presence }).ready)
   }
 
   for (const room of rooms) {

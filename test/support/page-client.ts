@@ -2,16 +2,16 @@
 
 import type { Page } from 'playwright-core'
 import type {
-  ConnectOptions,
   Fields,
   HandleState,
-  Room,
+  ReadyRoom,
+  ReadyWaypost,
   SendOptions,
   Via,
-  Waypost,
 } from '../../client/index.ts'
 import type { TestBrowser } from './browser.ts'
 import { newRoom } from './clients.ts'
+import type { ConnectOptions } from './connect.ts'
 import { comingFrom } from './local-edge.ts'
 import type { Report } from './report.ts'
 
@@ -27,8 +27,8 @@ export interface Received {
 
 /** The global `tab` of the page. */
 interface Tab {
-  readonly waypost: Waypost
-  readonly room: Room
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom
   readonly received: Received[]
   /** Events as text, such as `join ID`. */
   readonly events: string[]
@@ -78,10 +78,10 @@ export class PageClient {
     this.id = await this.page.evaluate(
       async ([edge, name, options, presence, joinOptions]) => {
         const waypost = await sdk.connect(edge, options as ConnectOptions)
-        const room = await waypost.join(name, {
+        const room = await waypost.room(name, {
           ...joinOptions,
           presence: JSON.parse(presence) as Fields,
-        })
+        }).ready
         const received: Received[] = []
         const events: string[] = []
         globalThis.tab = { waypost, room, received, events }

@@ -1,6 +1,7 @@
 // A Node client that stores its identities in a folder and sends all traffic through the relay.
 
-import type { ConnectOptions, Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
+import type { ConnectOptions } from './connect.ts'
 import { connect as connectClient } from './connect.ts'
 
 export interface NodeOptions extends ConnectOptions {
@@ -10,7 +11,7 @@ export interface NodeOptions extends ConnectOptions {
 export function connect(
   edge: string | readonly string[],
   { directory, identity, ...options }: NodeOptions = {},
-): Promise<Waypost> {
+): Promise<ReadyWaypost> {
   if (options.auth !== undefined) {
     return connectClient(edge, { ...options, directory } as ConnectOptions)
   }

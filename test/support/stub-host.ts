@@ -2,7 +2,7 @@
 
 import { onTestFinished } from 'vitest'
 import type { FeatureHost } from '../../client/core/index.ts'
-import { connect } from '../../client/index.ts'
+import { connect } from './connect.ts'
 
 /** Nothing listens at this address. */
 const NO_EDGE = 'http://127.0.0.1:1'
@@ -14,7 +14,7 @@ const NO_EDGE = 'http://127.0.0.1:1'
 export async function stubHost(
   members: Partial<Record<keyof FeatureHost, object>>,
 ): Promise<FeatureHost> {
-  const waypost = await connect(NO_EDGE)
+  const waypost = await connect(NO_EDGE, { features: [] })
   onTestFinished(() => waypost.close())
 
   return { waypost, ...members } as FeatureHost

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll } from 'vitest'
 import { type Access, createIdentitySecret } from '../../client/create-token.ts'
-import type { Waypost, WaypostError } from '../../client/index.ts'
+import type { ReadyWaypost, WaypostError } from '../../client/index.ts'
 import { openClient } from './clients.ts'
 import type { NodeOptions } from './relay-client.ts'
 import { withAccess } from './tokens.ts'
@@ -46,7 +46,7 @@ export function openUser(
   userId: string,
   device = 1,
   { access, version, ...options }: UserOptions = {},
-): Promise<Waypost> {
+): Promise<ReadyWaypost> {
   return openClient(edge, {
     ...withAccess({ ...access, userId }),
     identity: { name: userId, secret: () => secretOf(userId, version) },
@@ -61,11 +61,11 @@ export function openUser(
 export const withOutage = { token: () => Promise.reject(new TypeError('Failed to fetch')) }
 
 /** Resolves to the code of the error with which the client closes. */
-export const closeCodeOf = (waypost: Waypost) =>
+export const closeCodeOf = (waypost: ReadyWaypost) =>
   new Promise<string | undefined>((resolve) =>
     waypost.on('close', (error) => resolve(error?.reason ?? error?.code)),
   )
 
 /** Resolves to the error with which the client closes. */
-export const closeErrorOf = (waypost: Waypost) =>
+export const closeErrorOf = (waypost: ReadyWaypost) =>
   new Promise<WaypostError | undefined>((resolve) => waypost.on('close', resolve))

@@ -2,7 +2,7 @@
 // and publish while faults are injected. Each subscriber must receive every message exactly once,
 // or be told that it may have missed some.
 
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import type { openTopic, Topic } from '../../client/topics/index.ts'
 import { type Call, type Client, DEFAULT_TIMEOUT_MS, NEVER } from '../sim/clients/application.ts'
 import type { Unmet } from '../sim/clients/contract.ts'
@@ -61,7 +61,7 @@ class TopicWorkload implements FeatureWorkload {
     client.call(
       'openTopic()',
       OPEN_TIMEOUT_MS,
-      () => this.#open<number>(client.waypost as Waypost, 'news', options),
+      () => this.#open<number>(client.waypost as ReadyWaypost, 'news', options),
       (topic) => this.#listen(subscriber, topic),
       () => this.#subscribers.delete(client),
     )

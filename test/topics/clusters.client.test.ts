@@ -4,9 +4,9 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
 import type { FeatureStatus } from '../../client/core/base/status-report.ts'
-import { connect } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect } from '../support/node-client.ts'
 
 it('five subscribers agree on one cluster and its two hubs', {
   timeout: 180_000,
@@ -20,7 +20,7 @@ it('five subscribers agree on one cluster and its two hubs', {
     onTestFinished(() => waypost.close())
     // A busy test machine adds to the measured round trips, so the diameter is generous.
     await configure(waypost, { clusters: 'on', clusterDiameterMs: 1_000 })
-    await openTopic(waypost, 'news')
+    await openTopic(waypost, 'news').ready
   }
 
   const overlays = () =>

@@ -5,7 +5,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { FeatureStatus } from '../../client/core/base/status-report.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { Neighbours } from '../../client/topics/neighbours.ts'
@@ -15,6 +14,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { GROUP_BYTES, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { connect, type NodeOptions } from '../support/node-client.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { deviceDirectory, secretOf } from '../support/users.ts'
@@ -34,7 +34,7 @@ async function connectWith(options: NodeOptions) {
 
 async function enterLobby(access: Access) {
   const waypost = await connectWith(withAccess(access))
-  await waypost.join('lobby')
+  await waypost.room('lobby').ready
 
   return waypost
 }
@@ -46,7 +46,7 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
     await enterLobby({ rooms: ['lobby'] }),
   ]
 
-  await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
+  await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans').ready))
   await expect
     .poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours)
     .toBe(1)
@@ -146,7 +146,7 @@ async function eavesdropper(topic: string, options: NodeOptions = SHORT_TOKENS) 
 }
 
 it('stops giving messages to a neighbour that the relay no longer admits', async () => {
-  const topic = await openTopic(await connectWith(SHORT_TOKENS), 'news')
+  const topic = await openTopic(await connectWith(SHORT_TOKENS), 'news').ready
   const eve = await eavesdropper('news')
 
   async function canEveRead(): Promise<boolean> {
@@ -173,7 +173,7 @@ it("does not let a device borrow the permit of its user's other device", async (
   })
 
   const bob = await connectWith(withAccess({}))
-  const topic = await openTopic(bob, 'diary')
+  const topic = await openTopic(bob, 'diary').ready
   const owner = await eavesdropper('diary', adasDevice(1))
   const thief = await eavesdropper('diary', adasDevice(2))
 

@@ -1,12 +1,12 @@
 // Runs subscribers in Chromium pages, which exchange messages while the edge is killed.
 
 import type { Page } from 'playwright-core'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import type { Topic, TopicMessageInfo } from '../../client/topics/index.ts'
 
 declare global {
   var subscriber: {
-    readonly waypost: Waypost
+    readonly waypost: ReadyWaypost
     readonly topic: Topic<string>
     readonly received: {
       readonly text: string
@@ -28,7 +28,7 @@ export function subscribeIn(
   return page.evaluate(
     async ([edge, name, relayOnly]) => {
       const waypost = await sdk.connect(edge, { relayOnly })
-      const topic = await sdk.openTopic<string>(waypost, name)
+      const topic = await sdk.openTopic<string>(waypost, name).ready
       const report = () =>
         waypost.status().report as { connections?: { overlays: { neighbours: number }[] } }
       globalThis.subscriber = {

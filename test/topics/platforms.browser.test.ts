@@ -69,7 +69,7 @@ it('a page on plain HTTP is told why it cannot use a password', async () => {
   const page = await onPlainHttp(await browser.page())
   const opening = page.evaluate(
     async (url) =>
-      void (await sdk.openTopic(await sdk.connect(url), 'news', { password: 'secret' })),
+      void (await sdk.openTopic(await sdk.connect(url), 'news', { password: 'secret' }).ready),
     edge.url,
   )
 

@@ -12,7 +12,7 @@ export async function subscribe(
   client?: NodeOptions,
 ) {
   const waypost = await openClient(edge, client)
-  const topic = await openTopic(waypost, name, options)
+  const topic = await openTopic(waypost, name, options).ready
   const messages: unknown[] = []
   const infos: TopicMessageInfo[] = []
   topic.on('message', (message, info) => {

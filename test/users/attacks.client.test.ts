@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
 import { meet } from '../../client/core/host/meet.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
 import { getUsers, requestDirectory } from '../../client/users/index.ts'
@@ -29,8 +29,8 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 afterEach(() => void vi.restoreAllMocks())
 
-const deviceOf = (waypost: Waypost) => getUsers(waypost).deviceId()
-const mailState = (waypost: Waypost) => reportOf(waypost).mail?.state
+const deviceOf = (waypost: ReadyWaypost) => getUsers(waypost).deviceId()
+const mailState = (waypost: ReadyWaypost) => reportOf(waypost).mail?.state
 const ignoreRefusals = () => vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
 
 async function open(
@@ -41,7 +41,7 @@ async function open(
   return waypost
 }
 
-function inboxOf(waypost: Waypost) {
+function inboxOf(waypost: ReadyWaypost) {
   const inbox: unknown[] = []
   waypost.channel('dm').on('message', (text, { from }) => void inbox.push([text, from.userId]))
   return inbox
@@ -59,7 +59,7 @@ it("refuses a user's key in a room with the token of a guest or of another user"
 
   for (const access of [{}, { userId: newUser('eve') }]) {
     const thief = await openUser(edge.url, bobId, 1, withAccess(access))
-    await expect(thief.join(newRoom(), { timeoutMs: 2_000 })).rejects.toThrow()
+    await expect(thief.room(newRoom(), { timeoutMs: 2_000 }).ready).rejects.toThrow()
     await thief.close()
   }
 })
@@ -68,7 +68,7 @@ it('sends no mail over the link of a removed device that is still in a room', as
   const [adaId, bobId, name] = [newUser('ada'), newUser('bob'), newRoom()]
   const [ada, laptop] = [await open(adaId), await open(bobId)]
   const phone = await open(bobId, 2, await fixedToken(bobId))
-  const [room] = await Promise.all([ada.join(name), phone.join(name)])
+  const [room] = await Promise.all([ada.room(name).ready, phone.room(name).ready])
   await expect.poll(() => room.peers.length).toBe(1)
   const [stolen, received] = [inboxOf(phone), inboxOf(laptop)]
   ignoreRefusals()
@@ -89,7 +89,9 @@ it('revokes the tokens of a replaced device when the user removes it', async () 
   const fifth = await openUser(edge.url, adaId, 5)
   const replaced = (await listDevices(fifth)).find(({ replacedAt }) => replacedAt)
   await removeDevice(fifth, replaced?.id ?? '')
-  expect(await codeOf((await openClient(edge.url, stolen)).join(newRoom()))).toBe('not-allowed')
+  expect(await codeOf((await openClient(edge.url, stolen)).room(newRoom()).ready)).toBe(
+    'not-allowed',
+  )
 })
 
 it('refuses an enrolment whose body was held back until its token had been revoked', async () => {
@@ -193,8 +195,8 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
   )
 
   const [ada, fake] = [await open(adaId), await openClient(edge.url, withAccess({ userId: bobId }))]
-  await fake.join(name)
-  const room = await ada.join(name)
+  await fake.room(name).ready
+  const room = await ada.room(name).ready
   expect(room.peers).toEqual([])
   const [received, stolen, to] = [inboxOf(ada), inboxOf(fake), { userId: bobId }]
   await expect(ada.channel('dm').send('secret', { to })).rejects.toThrow()
@@ -235,7 +237,11 @@ it("does not take a peer for a user when the edge lists the user's key under tha
   const [ada, bob] = [await open(newUser('ada')), await open(bobId)]
   await findUser(ada, bobId)
   const eve = await openClient(edge.url, withAccess({}))
-  const [room] = await Promise.all([ada.join(lobby), eve.join(lobby), ada.join(name)])
+  const [room] = await Promise.all([
+    ada.room(lobby).ready,
+    eve.room(lobby).ready,
+    ada.room(name).ready,
+  ])
   await expect.poll(() => room.peers.length).toBe(1)
   const received = inboxOf(ada)
   eve.channel('dm').on('message', () => 'Eve has read it')

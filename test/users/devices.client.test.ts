@@ -2,7 +2,7 @@
 // its key and its token.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type { Waypost, WaypostError } from '../../client/index.ts'
+import type { ReadyWaypost, WaypostError } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { getUsers } from '../../client/users/index.ts'
@@ -24,9 +24,9 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-const closing = (waypost: Waypost) =>
+const closing = (waypost: ReadyWaypost) =>
   new Promise<WaypostError | undefined>((resolve) => waypost.on('close', resolve))
-const deviceOf = (waypost: Waypost) => getUsers(waypost).deviceId()
+const deviceOf = (waypost: ReadyWaypost) => getUsers(waypost).deviceId()
 const randomId = () => peerIdText(crypto.getRandomValues(new Uint8Array(32)))
 
 async function withMailbox(userId: string, device: number) {

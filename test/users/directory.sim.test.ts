@@ -23,7 +23,7 @@ const open = (userId: string, device?: string, options?: TabOptions) =>
 const find = (tab: Tab, userId: string) => tab.run((waypost) => team.sdk.findUser(waypost, userId))
 const identify = (tab: Tab, peer: Tab) =>
   tab.run((waypost) => team.sdk.getUsers(waypost).findUserId(peer.waypost.id))
-const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
+const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.room('lobby').ready)
 const issuedAgo = (ms: number) => ({ issuedAt: new Date(team.world.nowMs - ms) })
 
 it('finds a user in both directions as soon as connect() has resolved, with the same safety number', async () => {

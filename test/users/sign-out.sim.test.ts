@@ -18,7 +18,7 @@ beforeEach(async () => {
 })
 
 const signOut = (tab: Tab, options = {}) => tab.run((waypost) => waypost.signOut(options))
-const join = (tab: Tab, room = 'lobby') => tab.run((waypost) => waypost.join(room))
+const join = (tab: Tab, room = 'lobby') => tab.run((waypost) => waypost.room(room).ready)
 
 it('closes all tabs, deletes the local data, and removes only this device', async () => {
   const tabs = [await laptop.open(), await laptop.open()]

@@ -3,7 +3,7 @@
 
 import { cpSync, rmSync } from 'node:fs'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { MailState } from '../../client/mail/state.ts'
 import { createToken } from '../../client/server/index.ts'
@@ -27,8 +27,8 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 afterEach(() => void vi.restoreAllMocks())
 
-const deviceOf = (waypost: Waypost) => getUsers(waypost).deviceId()
-const mailOf = (waypost: Waypost) => reportOf(waypost).mail
+const deviceOf = (waypost: ReadyWaypost) => getUsers(waypost).deviceId()
+const mailOf = (waypost: ReadyWaypost) => reportOf(waypost).mail
 
 /** Connects a device, and records the messages and receipts that it gets. */
 async function open(userId: string, device = 1, options?: Parameters<typeof openUser>[3]) {
@@ -220,7 +220,9 @@ it.for(['a removal', 'a replacement'])(
 
     const thief = await openClient(edge.url, await stolenToken(bobId))
     const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
-    const rooms = await Promise.all([ada.waypost, guest, thief].map((each) => each.join(name)))
+    const rooms = await Promise.all(
+      [ada.waypost, guest, thief].map((each) => each.room(name).ready),
+    )
     await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([2, 2, 2])
 
     if (remedy === 'a removal') {
@@ -231,7 +233,7 @@ it.for(['a removal', 'a replacement'])(
 
     await expect.poll(() => rooms[0]?.peers.length).toBe(1)
     await expect.poll(() => rooms[1]?.peers.length).toBe(1)
-    expect(await codeOf(thief.join(newRoom()))).toBe('not-allowed')
+    expect(await codeOf(thief.room(newRoom()).ready)).toBe('not-allowed')
   },
 )
 
@@ -246,7 +248,7 @@ it('leaves the prekeys and links of the other devices alone when one signs out',
   const at = draws.mock.calls.findIndex(([address]) => address.endsWith(first))
   expect((await draws.mock.results[at]?.value)?.bundle).toHaveLength(HEAD_BYTES + ONE_TIME_BYTES)
   const guest = await openClient(edge.url, withAccess({}))
-  const [room] = await Promise.all([guest.join(name), laptop.waypost.join(name)])
+  const [room] = await Promise.all([guest.room(name).ready, laptop.waypost.room(name).ready])
   await expect.poll(() => room.peers.length).toBe(1)
   await Promise.all(
     ['a', 'b'].map((text) => guest.channel('dm').send(text, { to: { userId: bobId } })),

@@ -23,7 +23,7 @@ beforeEach(async () => {
 const open = (userId: string, device?: string, options?: TabOptions) =>
   team.device(userId, device).open(options)
 const find = (tab: Tab, userId: string) => tab.run((waypost) => team.sdk.findUser(waypost, userId))
-const join = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
+const join = (tab: Tab) => tab.run((waypost) => waypost.room('lobby').ready)
 const send = (tab: Tab, text: string, to: { userId: string }) =>
   tab.run((waypost) => waypost.channel('dm').send(text, { to }))
 

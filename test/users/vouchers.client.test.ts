@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/index.ts'
-import type { Waypost } from '../../client/index.ts'
+import type { ReadyWaypost } from '../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
 import { EPHEMERAL_PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
@@ -31,7 +31,7 @@ beforeAll(async () => {
 afterAll(() => edge?.stop())
 beforeEach(waitOutMidnight)
 
-async function openSponsor(): Promise<Waypost> {
+async function openSponsor(): Promise<ReadyWaypost> {
   const sponsor = await openClient(edge.url, { identity: newUser(), directory: deviceDirectory(1) })
   await expect.poll(() => listDevices(sponsor)).toHaveLength(1)
   return sponsor
@@ -78,7 +78,7 @@ it('admits only the named newcomer without work, within a quota that more identi
 
   expect(await steal()).toBe(409)
   await redeemVoucher(newcomer, voucher)
-  expect((await newcomer.join(newRoom())).state).toBe('connected')
+  expect((await newcomer.room(newRoom()).ready).state).toBe('connected')
 
   await vouchFor(sponsor, thief.id)
   await edge.restart({ ...VOUCHING, ...HARD_WORK })
@@ -93,7 +93,7 @@ it('does not replace the token on a closed edge, where the devices of a user sha
   const [guest, stranger] = [await openClient(edge.url, withAccess({})), await openClient(edge.url)]
   await redeemVoucher(guest, await vouchFor(laptop, guest.id))
   await redeemVoucher(stranger, await vouchFor(phone, stranger.id))
-  expect(await codeOf(guest.join(newRoom()))).toBe('none')
-  expect(await codeOf(stranger.join(newRoom()))).toBe('not-allowed')
+  expect(await codeOf(guest.room(newRoom()).ready)).toBe('none')
+  expect(await codeOf(stranger.room(newRoom()).ready)).toBe('not-allowed')
   expect(await codeOf(vouchFor(laptop, guest.id))).toBe('quota')
 })

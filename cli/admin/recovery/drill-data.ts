@@ -8,7 +8,7 @@ import { getClient } from '../../../client/core/client.ts'
 import type { Edge } from '../../../client/core/edge/edge.ts'
 import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { connect, type Waypost } from '../../../client/index.ts'
+import { createClient, type ReadyWaypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
@@ -63,7 +63,7 @@ export class DrillData {
   readonly #edgeUrl: URL
   readonly #users: DrillUser[] = []
   readonly #recordKeys: string[] = []
-  readonly #clients: Waypost[] = []
+  readonly #clients: ReadyWaypost[] = []
 
   constructor(edgeUrl: URL) {
     this.#edgeUrl = edgeUrl
@@ -83,7 +83,7 @@ export class DrillData {
     }
 
     while (this.#users.length < USER_COUNT) {
-      const client = await connect(this.#edgeUrl.href, options)
+      const client = await createClient({ edge: this.#edgeUrl.href, ...options }).ready
       this.#clients.push(client)
 
       const services = getFeatureHost(client, 'drill')

@@ -17,14 +17,7 @@ import type {
 } from '../../../protocol/core/base/declarations.ts'
 import type { ChannelOptions, RoomChannel } from './channels.ts'
 import type { Handle, HandleOptions, On } from './handles.ts'
-import type {
-  Contact,
-  Peer,
-  PresenceEvents,
-  PresenceScope,
-  RoomPeer,
-  RoomSelf,
-} from './peers.ts'
+import type { Contact, Peer, PresenceEvents, PresenceScope, RoomPeer, RoomSelf } from './peers.ts'
 
 /**
  * A room, as returned by `waypost.room()`. It lists the other peers with their presence,

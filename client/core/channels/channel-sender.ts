@@ -114,7 +114,9 @@ export class ChannelSender {
     const send = (sameValue: unknown, laterOptions: AddressedOptions | undefined) =>
       this.#sendMessage({ ...message, value: sameValue }, laterOptions)
 
-    const sending = isReliable ? this.#whenReady('send', value, options, send) : send(value, options)
+    const sending = isReliable
+      ? this.#whenReady('send', value, options, send)
+      : send(value, options)
     const result = Object.assign(sending, { id: toBase64url(id) })
     if (isReliable) {
       this.#owner.onSend?.(channel, value, options?.to, result)
@@ -150,7 +152,11 @@ export class ChannelSender {
     )
   }
 
-  async #request(channel: string, value: unknown, options: AddressedOptions = {}): Promise<unknown> {
+  async #request(
+    channel: string,
+    value: unknown,
+    options: AddressedOptions = {},
+  ): Promise<unknown> {
     const owner = this.#owner
     checkSendOptions('request', options)
     owner.assertMaySend(options.to)

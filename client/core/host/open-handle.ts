@@ -33,7 +33,8 @@ interface SharingOptions<Events> {
   readonly settingsByValue?: Settings
 }
 
-export interface ShareOptions<Events extends HandleEvents, Instance> extends SharingOptions<Events> {
+export interface ShareOptions<Events extends HandleEvents, Instance>
+  extends SharingOptions<Events> {
   /** Calls with the same key share one instance. It begins with the feature's name. */
   readonly key: string
   /**
@@ -99,7 +100,8 @@ function addResource<Events extends HandleEvents>(
   return resource
 }
 
-export interface OpenOptions<Events extends HandleEvents, Instance, Api> extends SharingOptions<Events> {
+export interface OpenOptions<Events extends HandleEvents, Instance, Api>
+  extends SharingOptions<Events> {
   /** Calls with the same key share one instance. Without a key, all calls do. */
   readonly key?: string | Promise<string>
   /** The caller's timeout and signal, which apply to opening only. */
@@ -223,7 +225,9 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
 }
 
 /** Merges both kinds of settings into a form that `===` can compare. */
-function toComparableSettings(options: Pick<SharingOptions<object>, 'settings' | 'settingsByValue'>): Settings {
+function toComparableSettings(
+  options: Pick<SharingOptions<object>, 'settings' | 'settingsByValue'>,
+): Settings {
   const settings = { ...options.settings }
   for (const [name, value] of Object.entries(options.settingsByValue ?? {})) {
     settings[name] = JSON.stringify(value)

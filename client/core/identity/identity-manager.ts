@@ -37,7 +37,10 @@ export async function openPersistentIdentity(
     return choice
   }
 
-  const { name, passphrase, secret, directory } = checkIdentityChoice('createClient: identity', choice)
+  const { name, passphrase, secret, directory } = checkIdentityChoice(
+    'createClient: identity',
+    choice,
+  )
   const location = { ...(await openDevice(directory)), name, passphrase }
   const database = await location.device.open(name)
   let unlocked: UnlockedIdentity | undefined

@@ -161,7 +161,11 @@ export class ActiveRoom {
     if (password !== undefined) {
       const retryWhile = () => this.#leaving === undefined
       const code = await loadCode(() => import('./password-filter.ts'), { retryWhile })
-      this.#passwordFilter = await code.protectRoom({ password, connection }, this.#credentials, this.#owner)
+      this.#passwordFilter = await code.protectRoom(
+        { password, connection },
+        this.#credentials,
+        this.#owner,
+      )
     }
 
     connection.dispatch({ kind: 'start' })
@@ -185,7 +189,11 @@ export class ActiveRoom {
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
       const message = `joining '${this.name}' was aborted`
       const isAborted = reason === 'aborted'
-      reject(isAborted ? new WaypostError(reason, message, { cause: signal?.reason }) : this.timeoutError(timeoutMs))
+      reject(
+        isAborted
+          ? new WaypostError(reason, message, { cause: signal?.reason })
+          : this.timeoutError(timeoutMs),
+      )
 
       this.#waitingCalls--
       if (this.#waitingCalls === 0 && this.#state === 'loading' && this.#view === undefined) {

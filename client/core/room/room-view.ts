@@ -76,7 +76,13 @@ export class RoomView implements ApplicationView {
   readonly #scheduleEndOfTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
 
   /** `stay` tells this join from the client's others. */
-  constructor(activeRoom: ActiveRoom, client: ViewServices, { shared, channels }: ApplicationParts, presence: Fields, stay: number) {
+  constructor(
+    activeRoom: ActiveRoom,
+    client: ViewServices,
+    { shared, channels }: ApplicationParts,
+    presence: Fields,
+    stay: number,
+  ) {
     const { name, connection } = activeRoom
     const { identity } = client.parts
     this.name = name

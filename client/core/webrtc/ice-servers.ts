@@ -46,7 +46,9 @@ interface Credentials {
 export function checkedIceServers(servers: unknown): readonly IceServer[] {
   const parsed = parseIceServers(servers)
   if (parsed === undefined) {
-    throw new TypeError('createClient: iceServers must be a list of { urls, username?, credential? }')
+    throw new TypeError(
+      'createClient: iceServers must be a list of { urls, username?, credential? }',
+    )
   }
 
   return parsed

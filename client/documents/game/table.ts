@@ -8,7 +8,7 @@ import {
   toStoredState,
   type Version,
 } from '../../../protocol/documents/game.ts'
-import type { Fields, Room, RoomAccess } from '../../core/index.ts'
+import type { Fields, ReadyRoom, RoomAccess } from '../../core/index.ts'
 import type { HostMap, SharedDocument } from '../api.ts'
 import type { GameMove, GameOptions, GameSeat } from './api.ts'
 
@@ -46,7 +46,7 @@ export interface Attendance {
 }
 
 export interface Table {
-  readonly room: Room<Fields>
+  readonly room: ReadyRoom<Fields>
   /** Has the rights of the room's members. */
   readonly access: Pick<RoomAccess, 'members' | 'findSender' | 'requireSend'>
   readonly attendance: Attendance

@@ -78,7 +78,7 @@ export class FileCopies {
     }
 
     const hasCopy = (file: Attachment) => this.#copies.has(fileKey(file))
-    const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
+    const plan = planCopies(this.#store.list(), { historyId: this.#document.id as string, hasCopy })
 
     for (const own of plan.own) {
       await this.#runUnlessPaused(own.file, () =>

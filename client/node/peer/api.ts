@@ -1,6 +1,6 @@
 // The types of `waypost/experimental/peer`.
 
-import type { Closable, PeerId, Waypost } from '../../core/index.ts'
+import type { Closable, PeerId, ReadyWaypost } from '../../core/index.ts'
 import type { PrivateRoutesOptions } from '../../private/index.ts'
 import type { NodeOptions } from '../index.ts'
 
@@ -8,7 +8,7 @@ import type { NodeOptions } from '../index.ts'
  * Options of an always-on peer. `identity` defaults to 'peer', so the peer keeps its id across
  * restarts.
  */
-export interface PeerOptions extends NodeOptions {
+export interface PeerOptions extends Omit<NodeOptions, 'edge'> {
   /** Rooms that the peer stays in. */
   readonly rooms?: readonly string[]
   /** Topics whose messages the peer forwards. */
@@ -56,7 +56,7 @@ export type KeepRequest = ({ readonly document: string } | { readonly content: s
 
 /** A running always-on peer, as returned by `startPeer()`. */
 export interface AlwaysOnPeer extends Closable {
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly tasks: readonly TaskStatus[]
 }
 

@@ -2,7 +2,7 @@
 // topics, and serves as a hop. tasks.ts starts each task, and starts it again when it is over.
 
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { getFeatureHost, meet, type Waypost } from '../../core/index.ts'
+import { getFeatureHost, meet, type ReadyWaypost } from '../../core/index.ts'
 import { requireDht } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
@@ -13,7 +13,7 @@ interface PasswordOption {
   readonly password?: string
 }
 
-export function roomTask(waypost: Waypost, name: string, joinOptions: PasswordOption): Task {
+export function roomTask(waypost: ReadyWaypost, name: string, joinOptions: PasswordOption): Task {
   const start = async () => {
     const room = await waypost.room(name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS }).ready
     return { check: () => checkState(room), stop: room.close }
@@ -22,9 +22,10 @@ export function roomTask(waypost: Waypost, name: string, joinOptions: PasswordOp
   return { kind: 'room', name, start }
 }
 
-export function topicTask(waypost: Waypost, name: string, joinOptions: PasswordOption): Task {
+export function topicTask(waypost: ReadyWaypost, name: string, joinOptions: PasswordOption): Task {
   const start = async () => {
-    const topic = await openTopic(waypost, name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS }).ready
+    const topic = await openTopic(waypost, name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS })
+      .ready
     topic.on('message', () => {}) // Without a listener, messages would be buffered.
     return { check: () => checkState(topic), stop: () => topic.close() }
   }
@@ -34,7 +35,7 @@ export function topicTask(waypost: Waypost, name: string, joinOptions: PasswordO
 
 /** Serves as a hop, which forwards other peers' traffic along private (onion) routes. */
 export function hopTask(
-  waypost: Waypost,
+  waypost: ReadyWaypost,
   hop: NonNullable<PeerOptions['hop']>,
   log: ((line: string) => void) | undefined,
 ): Task {
@@ -68,7 +69,7 @@ export function hopTask(
  * Stays in a room where other peers can download our content, and publishes its name in the DHT.
  * We enter it with `meet` instead of `join`, so those peers cannot reach our channels through it.
  */
-export function downloadRoomTask(waypost: Waypost): Task {
+export function downloadRoomTask(waypost: ReadyWaypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
     const room = meet(getFeatureHost(waypost, 'peer'), name)

@@ -4,7 +4,7 @@
 // restarts. The peer's *admins* can add and remove documents and content while it runs.
 
 import { configure } from '../../connections/index.ts'
-import { getFeatureHost, type Waypost } from '../../core/index.ts'
+import { getFeatureHost, type ReadyWaypost } from '../../core/index.ts'
 import { createClient } from '../index.ts'
 import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
@@ -29,7 +29,8 @@ export async function startPeer(
 
   const { diskMb = DISK_MB, admins = [], log = () => {} } = options
 
-  const waypost = await createClient({ edge, identity: 'peer', ...withoutPeerOptions(options) }).ready
+  const waypost = await createClient({ edge, identity: 'peer', ...withoutPeerOptions(options) })
+    .ready
   try {
     await limitBandwidth(waypost, options)
 
@@ -66,7 +67,7 @@ export async function startPeer(
   }
 }
 
-function limitBandwidth(waypost: Waypost, options: PeerOptions) {
+function limitBandwidth(waypost: ReadyWaypost, options: PeerOptions) {
   const { relay, uploadKbps = UPLOAD_KBPS, downloadKbps = Infinity } = options
 
   return configure(waypost, {
@@ -80,7 +81,11 @@ function limitBandwidth(waypost: Waypost, options: PeerOptions) {
   })
 }
 
-function configuredTasks(waypost: Waypost, storage: StorageTasks, options: PeerOptions): Task[] {
+function configuredTasks(
+  waypost: ReadyWaypost,
+  storage: StorageTasks,
+  options: PeerOptions,
+): Task[] {
   const { rooms = [], topics = [], documents = [], content = [], hop = false, password } = options
   const joinOptions = password === undefined ? {} : { password }
 
@@ -94,7 +99,7 @@ function configuredTasks(waypost: Waypost, storage: StorageTasks, options: PeerO
 }
 
 /** Lets the admins add and remove documents and content, by messages on the 'keep' channel. */
-function answerAdmins(waypost: Waypost, storage: StorageTasks, options: PeerOptions): void {
+function answerAdmins(waypost: ReadyWaypost, storage: StorageTasks, options: PeerOptions): void {
   const { admins = [], log } = options
 
   waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {

@@ -3,9 +3,9 @@
 // The peer's admins can add such tasks while it runs. Their requests are stored on disk, so that
 // they survive a restart.
 
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
 import { leaseClockMs } from '../../core/internals.ts'
@@ -122,7 +122,9 @@ export class StorageTasks {
       throw spaceError
     }
 
-    const document = await openPrivateDocument(this.#waypost, inviteUrl, { timeoutMs: DEFAULT_TIMEOUT_MS }).ready
+    const document = await openPrivateDocument(this.#waypost, inviteUrl, {
+      timeoutMs: DEFAULT_TIMEOUT_MS,
+    }).ready
 
     // Failures are counted under the feature that had them, so this needs that feature's host.
     const { report } = getFeatureHost(this.#waypost, 'documents')

@@ -25,13 +25,13 @@ async function blacklist(id: string, untilMs: number): Promise<void> {
 
 it('join() rejects with the end time of the ban, whether or not the blacklisted client already has a pass', async () => {
   await using alice = await connect(edge.url, { network: 'demo' })
-  await (await alice.join('lobby')).close()
+  await (await alice.room('lobby').ready).close()
   await using mallory = await connect(edge.url, { network: 'demo' })
   const untilMs = Math.floor(Date.now() / 1_000) * 1_000 + 3_600_000
 
   for (const client of [mallory, alice]) {
     await blacklist(client.id, untilMs)
-    const error = await client.join('lobby').catch((problem: WaypostError) => problem)
+    const error = await client.room('lobby').ready.catch((problem: WaypostError) => problem)
     expect(error).toMatchObject({
       code: 'not-allowed',
       message: expect.stringContaining('until 20'),
@@ -42,5 +42,5 @@ it('join() rejects with the end time of the ban, whether or not the blacklisted 
   }
 
   await using bob = await connect(edge.url, { network: 'demo' })
-  expect((await bob.join('lobby')).state).toBe('connected')
+  expect((await bob.room('lobby').ready).state).toBe('connected')
 })

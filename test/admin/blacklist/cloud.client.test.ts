@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import type { Room } from '../../../client/index.ts'
+import type { ReadyRoom } from '../../../client/index.ts'
 import { LONG_COPY_AGE_MS, SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { openClient } from '../../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
@@ -24,7 +24,7 @@ async function ban(edge: TestEdge, id: string): Promise<void> {
 let updates = 0
 
 /** Sends a presence update through the room, and waits until it has arrived. */
-async function relay(from: Room, to: Room): Promise<void> {
+async function relay(from: ReadyRoom, to: ReadyRoom): Promise<void> {
   const presence = { update: ++updates }
   from.updatePresence(presence)
   await expect.poll(() => to.peers[0]?.presence, { interval: 10 }).toEqual(presence)
@@ -33,7 +33,7 @@ async function relay(from: Room, to: Room): Promise<void> {
 it('a join waits for only one object call even in a fresh isolate, and several joins share one fetch of the blacklist', async () => {
   await using edge = await start()
   for (let peers = 0; peers < 3; peers++) {
-    await (await peerOf(edge)).join('lobby')
+    await (await peerOf(edge)).room('lobby').ready
   }
 
   const chains = (await edge.requests()).flatMap(({ chain }) => (chain.length > 0 ? [chain] : []))
@@ -43,9 +43,9 @@ it('a join waits for only one object call even in a fresh isolate, and several j
 
 it('a quiet room fetches the blacklist once every five minutes', async () => {
   await using edge = await start()
-  const ada = await (await peerOf(edge)).join('lobby')
+  const ada = await (await peerOf(edge)).room('lobby').ready
   await edge.advance(SHORT_COPY_AGE_MS)
-  const bob = await (await peerOf(edge)).join('lobby')
+  const bob = await (await peerOf(edge)).room('lobby').ready
   await expect.poll(() => ada.peers.length).toBe(1)
   await relay(ada, bob)
   await edge.resetMeters()
@@ -63,15 +63,18 @@ it('a banned peer that joins a room before the room learns of the ban is removed
   await using edge = await start()
   const mallory = await peerOf(edge)
   await ban(edge, mallory.id)
-  const room = await mallory.join('lobby')
+  const room = await mallory.room('lobby').ready
   await expect.poll(() => room.state).toBe('closed')
-  await expect(mallory.join('lobby')).rejects.toMatchObject({ code: 'not-allowed' })
+  await expect(mallory.room('lobby').ready).rejects.toMatchObject({ code: 'not-allowed' })
 })
 
 it('a banned peer is removed from its room immediately, even if nobody sends anything', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
-  const [ada, room] = [await (await peerOf(edge)).join('lobby'), await mallory.join('lobby')]
+  const [ada, room] = [
+    await (await peerOf(edge)).room('lobby').ready,
+    await mallory.room('lobby').ready,
+  ]
   await expect.poll(() => ada.peers.length).toBe(1)
   const topology = () =>
     fetch(`${edge.url}/network/topology`, { headers }).then((answer) => answer.text())

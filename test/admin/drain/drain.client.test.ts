@@ -19,7 +19,7 @@ it('during a drain, clients switch edges together without losing messages, and a
   await expect(drain(first.url, false)).rejects.toThrow('this is not the ADMIN_TOKEN')
   vi.stubEnv('ADMIN_TOKEN', ADMIN_TOKEN)
   const stuck = await openClient([first.url, `http://127.0.0.1:${await freePort()}`])
-  await stuck.join(newRoom())
+  await stuck.room(newRoom()).ready
   crowd.talk()
   const [{ firstMs, lastMs }] = await Promise.all([
     crowd.timeToUse(second),

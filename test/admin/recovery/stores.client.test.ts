@@ -40,7 +40,7 @@ it('the backup catalog lists an object of every backed-up store after its first 
   }
 
   const ada = await openClient(edge.url)
-  const room = await ada.join('hall')
+  const room = await ada.room('hall').ready
   const doc = new Doc()
   const url = `ws://127.0.0.1:${edge.port}/compat/y-websocket`
   const provider = new WebsocketProvider(url, 'notes', doc, { disableBc: true })

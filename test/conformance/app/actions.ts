@@ -12,11 +12,10 @@ import { type Dag, openDag, verifyVertex } from '../../../client/dag/index.ts'
 import { openDht } from '../../../client/dht.ts'
 import { openDocument, type SharedDocument } from '../../../client/documents/index.ts'
 import {
-  type ConnectOptions,
   identities,
   type PeerId,
-  type Room,
-  type Waypost,
+  type ReadyRoom,
+  type ReadyWaypost,
   WaypostError,
 } from '../../../client/index.ts'
 import { disablePush, enablePush } from '../../../client/mail.ts'
@@ -30,17 +29,18 @@ import {
   listDevices,
   recoveryPhraseSecret,
 } from '../../../client/users.ts'
+import { type ConnectOptions } from '../../support/connect.ts'
 import { connect } from './connect.ts'
 
 /** The parts that differ between a page and a process. */
 export interface Environment {
-  readonly connect: (edge: string, options: ConnectOptions) => PromiseLike<Waypost>
+  readonly connect: (edge: string, options: ConnectOptions) => PromiseLike<ReadyWaypost>
   readonly worker: NonNullable<NonNullable<Parameters<typeof openCompute>[1]>['worker']>
   registerServiceWorker(): Promise<ServiceWorkerRegistration>
 }
 
-export let waypost: Waypost
-export let room: Room<{ name: string }>
+export let waypost: ReadyWaypost
+export let room: ReadyRoom<{ name: string }>
 let environment: Environment
 let held: HeldLink
 let topic: Topic<string>
@@ -84,7 +84,7 @@ export const actions = {
   mail: async (text: string, to: PeerId) => (await waypost.channel('mail').send(text, { to })).via,
 
   async join(roomName: string, name: string, options: { password?: string } = {}) {
-    room = await waypost.join(roomName, { presence: { name }, ...options })
+    room = await waypost.room(roomName, { presence: { name }, ...options }).ready
     const chat = room.channel('chat')
     chat.on('message', (text) => {
       received.push(`chat: ${text}`)
@@ -111,7 +111,7 @@ export const actions = {
   heldState: () => held.state,
 
   async openTopic(name: string, options: { password?: string }) {
-    topic = await openTopic<string>(waypost, name, options)
+    topic = await openTopic<string>(waypost, name, options).ready
     topic.on('message', (text) => void received.push(`topic: ${text}`))
   },
   publish: async (text: string) => void (await topic.send(text)),

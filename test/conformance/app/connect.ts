@@ -1,12 +1,14 @@
-// `connect()` from `waypost`, with every feature that an application can pass to it.
+// Starts a client of `waypost`, with failover and every feature that applies to a whole client.
 
-import { calls } from '../../../client/calls.ts'
-import { type ConnectOptions, connect as connectClient, failover } from '../../../client/index.ts'
-import { mail } from '../../../client/mail.ts'
-import { connections, peerExchange } from '../../../client/network.ts'
+import { type ClientOptions, createClient } from '../../../client/index.ts'
+import { openMail } from '../../../client/mail.ts'
+import { enableConnections, enablePeerExchange } from '../../../client/network.ts'
 
-const features = [calls, connections, failover, mail, peerExchange]
+export function connect(edge: string, options: Omit<ClientOptions, 'edge'> = {}) {
+  const waypost = createClient({ edge: [edge], ...options })
+  enableConnections(waypost)
+  enablePeerExchange(waypost)
+  openMail(waypost)
 
-export function connect(edge: string, options: ConnectOptions = {}) {
-  return connectClient(edge, { features, ...options })
+  return waypost.ready
 }

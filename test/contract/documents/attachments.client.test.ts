@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
 import { openDocument, undeleteDocument } from '../../../client/documents/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import type { Access } from '../../../client/server/index.ts'
 import { digestOf, storedBytesAt } from '../../attachments/helpers.ts'
 import { body } from '../../documents/contents.ts'
@@ -17,7 +17,7 @@ const DAY_MS = 86_400_000
 const photo = new File([randomBytes(800_000)], 'photo.jpg', { type: 'image/jpeg' })
 const cloud = { latencyMs: 0 }
 
-async function expectPhoto(waypost: Waypost, attachment: Attachment) {
+async function expectPhoto(waypost: ReadyWaypost, attachment: Attachment) {
   const copy = await attachments.download(waypost, attachment)
   expect(await digestOf(copy.stream())).toBe(await digestOf(photo.stream()))
 }

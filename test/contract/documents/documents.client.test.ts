@@ -11,7 +11,7 @@ import {
   listDocuments,
   openDocument,
 } from '../../../client/documents/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, synced, text } from '../../documents/contents.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
@@ -51,7 +51,7 @@ const open = async (identity?: string, options: DocumentOptions = {}) =>
  * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it
  * avoids the five-second wait between entries.
  */
-async function appendEntry(waypost: Waypost, link: string, content: string): Promise<void> {
+async function appendEntry(waypost: ReadyWaypost, link: string, content: string): Promise<void> {
   const document = await openDocument(waypost, link)
   await synced(document)
   body(document).insert(body(document).length, content)

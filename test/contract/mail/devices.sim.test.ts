@@ -189,7 +189,7 @@ describe('a refused mailbox', () => {
     login.isValid = true
 
     if (how === 'joins a room') {
-      await ada.tab.run((waypost) => waypost.join('lobby'))
+      await ada.tab.run((waypost) => waypost.room('lobby').ready)
     } else {
       await ada.send('I am back', 'bob')
     }

@@ -182,7 +182,7 @@ describe('mail', () => {
     const [alice, bob] = [await open('alice'), await open('bob')]
     await hasMailbox(bob)
     const name = newRoom()
-    const [room] = await Promise.all([alice.waypost.join(name), bob.waypost.join(name)])
+    const [room] = await Promise.all([alice.waypost.room(name).ready, bob.waypost.room(name).ready])
     await expect.poll(() => room.peers.length).toBe(1)
     const first = await alice.mail.send('online', { to: bob.id })
     expect(first.via).toBe('mailbox')

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
@@ -27,7 +27,7 @@ afterEach(() => {
 
 const as = (identity: string) => ({ identity, directory })
 
-async function isOpen(waypost: Waypost): Promise<void> {
+async function isOpen(waypost: ReadyWaypost): Promise<void> {
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 }
 
@@ -43,7 +43,7 @@ async function createIdentity(name: string): Promise<string> {
  * Returns all messages in this identity's mailbox. A final marker message proves that all earlier
  * ones have arrived.
  */
-async function readMail(name: string, from: Waypost): Promise<unknown[]> {
+async function readMail(name: string, from: ReadyWaypost): Promise<unknown[]> {
   const waypost = await openClient(edge.url, as(name))
   const texts: unknown[] = []
   waypost.channel('mail').on('message', (text) => void texts.push(text))
@@ -59,7 +59,7 @@ describe('a client that connects while the edge is unreachable', () => {
     const alice = await openClient(edge.url)
     const said: boolean[] = []
     alice.on('status', ({ online }) => said.at(-1) !== online && said.push(online))
-    const joining = alice.join(newRoom(), { timeoutMs: 60_000 })
+    const joining = alice.room(newRoom(), { timeoutMs: 60_000 }).ready
     expect(alice.status().online).toBe(false)
     await edge.up()
     await joining
@@ -77,7 +77,7 @@ describe('a client that connects while the edge is unreachable', () => {
     const name = newRoom()
     const [sending, joining] = [
       alice.channel('mail').send('from the train', { to: bob }),
-      alice.join(name, { timeoutMs: 60_000 }),
+      alice.room(name, { timeoutMs: 60_000 }).ready,
     ]
     await expect.poll(() => reportOf(alice).mail).toMatchObject({ state: 'connecting', outbox: 1 })
     await edge.up()

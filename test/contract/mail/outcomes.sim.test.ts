@@ -219,7 +219,7 @@ it('waits while the edge is down, even with a direct link, and then reaches all 
   const phone = await new Correspondent(team.device('bob', 'phone')).open()
 
   for (const { tab } of [ada, bob]) {
-    await tab.run((waypost) => waypost.join('office'))
+    await tab.run((waypost) => waypost.room('office').ready)
   }
 
   await team.advance(10 * SECOND)

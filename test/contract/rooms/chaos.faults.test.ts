@@ -3,7 +3,7 @@
 // must see each other.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { type Room, type Waypost, WaypostError } from '../../../client/index.ts'
+import { type ReadyRoom, type ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { connect } from '../../support/connect.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -20,8 +20,8 @@ const CHAOS_MS_MAX = 150_000
 const SEED = 20_261_121
 
 interface Client {
-  readonly waypost: Waypost
-  readonly room: Room
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom
   readonly proxy: FlakyProxy
   /** Received numbers, by sender. */
   readonly heard: Map<string, number[]>
@@ -42,7 +42,7 @@ beforeAll(async () => {
     const proxy = await FlakyProxy.before(edge.port)
     const waypost = await connect(proxy.url)
     const heard = new Map<string, number[]>()
-    const room = await waypost.join('chaos')
+    const room = await waypost.room('chaos').ready
     room.on('state', (_state, error) => void (error && roomErrors.push(error.message)))
     room.channel<number>('chat').on('message', (n, { from }) => {
       heard.set(from.id, [...(heard.get(from.id) ?? []), n])

@@ -14,7 +14,7 @@ async function startRoom() {
   const team = await startTeam()
   const join = async (userId: string, deviceName?: string) => {
     const tab = await team.device(userId, deviceName).open({ features: [], identity: undefined })
-    return { tab, room: await tab.run((waypost) => waypost.join('lobby')) }
+    return { tab, room: await tab.run((waypost) => waypost.room('lobby').ready) }
   }
 
   const ada = await join('ada')

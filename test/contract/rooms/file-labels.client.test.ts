@@ -1,7 +1,7 @@
 // Tests that the name and the type of a received file are harmless, whatever its sender chose.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type { IncomingFile, Room } from '../../../client/index.ts'
+import type { IncomingFile, ReadyRoom } from '../../../client/index.ts'
 import { openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
@@ -21,7 +21,7 @@ it.each([
   { sent: ['../a\u202egnp.exe', 'image/png'], received: ['a_gnp.exe', 'image/png'] },
 ])('a file that is sent as $sent arrives as $received', async ({ sent, received }) => {
   const [name = '', type = ''] = sent
-  const [ada, bob] = (await openRoom(edge.url, [{}, {}])).rooms as [Room, Room]
+  const [ada, bob] = (await openRoom(edge.url, [{}, {}])).rooms as [ReadyRoom, ReadyRoom]
   const offered = new Promise<IncomingFile>((resolve) => bob.channel('files').on('file', resolve))
   const sending = ada.channel('files').sendFile(new File(['<script>'], name, { type }))
 

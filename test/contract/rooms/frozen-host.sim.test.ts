@@ -9,7 +9,7 @@ async function startGame(via: 'relay' | 'direct') {
 
   const seat = async (userId: string) => {
     const tab = await team.device(userId).open({ relayOnly: via === 'relay' })
-    const room = await tab.run((waypost) => waypost.join('game'))
+    const room = await tab.run((waypost) => waypost.room('game').ready)
     await tab.run(() => room.channel('grab').on('message', () => 'won'))
 
     const grab = () => errorCode(room.channel('grab').request({ to: room.host, timeoutMs: 3_000 }))

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import type { Channel, PeerId, Room, Waypost } from '../../../client/index.ts'
+import type { Channel, PeerId, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
@@ -22,8 +22,8 @@ const MIB = 2 ** 20
 
 async function pair() {
   const { clients, rooms, name } = await openRoom(edge.url, [{}, {}])
-  const [ada, bob] = rooms as [Room, Room]
-  return { ada, bob, name, clients: clients as [Waypost, Waypost] }
+  const [ada, bob] = rooms as [ReadyRoom, ReadyRoom]
+  return { ada, bob, name, clients: clients as [ReadyWaypost, ReadyWaypost] }
 }
 
 describe('a message', () => {
@@ -69,12 +69,12 @@ describe('a message', () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-tabs-'))
     const name = newRoom()
     const ada = await openClient(edge.url)
-    const room = await ada.join(name)
+    const room = await ada.room(name).ready
 
     for (const tab of [1, 2]) {
       const bob = await openClient(edge.url, { identity: 'bob', directory })
       bob.channel('which').on('message', () => tab)
-      await bob.join(name, { presence: { tab } })
+      await bob.room(name, { presence: { tab } }).ready
     }
 
     await expect.poll(() => room.peers.map(({ presence }) => presence.tab).sort()).toEqual([1, 2])
@@ -366,7 +366,7 @@ describe('closing', () => {
       edge.url,
       Array.from({ length: 12 }, () => ({})),
     )
-    const [speaker, ...others] = rooms as [Room, ...Room[]]
+    const [speaker, ...others] = rooms as [ReadyRoom, ...ReadyRoom[]]
     const heard = others.map((room) => {
       const texts: unknown[] = []
       room.channel('chat').on('message', (text) => texts.push(text))
@@ -388,14 +388,14 @@ describe('closing', () => {
     expect([await sending, ada.state, ada.peers]).toEqual(['closed', 'closed', []])
     await expect.poll(() => bob.peers.length).toBe(0)
     expect(await codeOf(ada.channel('chat').send('x'))).toBe('closed')
-    expect(await codeOf(clients[0].join('x'))).toBe('closed')
+    expect(await codeOf(clients[0].room('x').ready)).toBe('closed')
   })
 
   it('happens automatically at the end of the block if a client or room is declared with `await using`', async () => {
     const { bob, name } = await pair()
     {
       await using guest = await openClient(edge.url)
-      await using room = await guest.join(name)
+      await using room = await guest.room(name).ready
       await expect.poll(() => bob.peers.length).toBe(2)
       await expect.poll(() => room.peers.length).toBe(2)
     }

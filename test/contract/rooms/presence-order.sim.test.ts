@@ -12,7 +12,9 @@ async function startGame(players: number) {
   const team = await startTeam()
   const enter = async (user: string) => {
     const tab = await team.device(user).open()
-    const room = await tab.run((waypost) => waypost.join<Position>('game', { presence: { x: 0 } }))
+    const room = await tab.run(
+      (waypost) => waypost.room<Position>('game', { presence: { x: 0 } }).ready,
+    )
     return { tab, room }
   }
 

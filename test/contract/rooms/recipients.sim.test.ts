@@ -1,7 +1,7 @@
 // Tests calls whose `to` is a list, in rooms and with mail.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import type { Room, WaypostError } from '../../../client/index.ts'
+import type { ReadyRoom, WaypostError } from '../../../client/index.ts'
 import { MINUTE, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
 
 const [BOB, CY, NOBODY] = [{ userId: 'bob' }, { userId: 'cy' }, { userId: 'nobody' }]
@@ -26,13 +26,13 @@ async function failureOf(call: Promise<unknown>) {
 
 describe('in a room', () => {
   let ada: Tab
-  let room: Room
+  let room: ReadyRoom
 
   /** Joins with a tab that records its messages and files. Cy declines all files. */
   async function join(userId: string, device: string): Promise<void> {
     const tab = await team.device(userId, device).open()
     await tab.run(async (waypost) => {
-      const chat = (await waypost.join('lobby')).channel('chat')
+      const chat = (await waypost.room('lobby').ready).channel('chat')
       chat.on('message', (text) => received.push(`${userId} ${device}: ${text}`))
       chat.on('file', async (offer) => {
         if (userId === 'cy') {
@@ -52,7 +52,7 @@ describe('in a room', () => {
     await join('dan', 'laptop')
 
     ada = await team.device('ada').open()
-    room = await ada.run((waypost) => waypost.join('lobby'))
+    room = await ada.run((waypost) => waypost.room('lobby').ready)
     await team.until(() => room.peers.length === 4)
   })
 

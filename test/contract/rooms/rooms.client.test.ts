@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import type { Peer, Room, RoomHost, Waypost } from '../../../client/index.ts'
+import type { Peer, ReadyRoom, ReadyWaypost, RoomHost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -26,7 +26,7 @@ const pair = async () => {
     { name: 'Ada' },
     { name: 'Bob' },
   ])
-  const [ada, bob] = rooms as [Room<Person>, Room<Person>]
+  const [ada, bob] = rooms as [ReadyRoom<Person>, ReadyRoom<Person>]
 
   return { ada, bob, clients, name }
 }
@@ -54,8 +54,8 @@ describe('the host', () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())
     const name = newRoom()
-    const ada = await (await openClient(proxy.url)).join(name)
-    const bob = await (await openClient(edge.url)).join(name)
+    const ada = await (await openClient(proxy.url)).room(name).ready
+    const bob = await (await openClient(edge.url)).room(name).ready
 
     proxy.refuse()
     await expect.poll(() => bob.host.isSelf).toBe(true)
@@ -78,14 +78,14 @@ it('room.now() follows the edge’s clock', async () => {
 describe('presence', () => {
   it('is included in the join, update and leave events', async () => {
     const waypost = await openClient(edge.url)
-    const room = await waypost.join<Person>('announced', { presence: { name: 'Ada' } })
+    const room = await waypost.room<Person>('announced', { presence: { name: 'Ada' } }).ready
     const events: string[] = []
     room.on('join', ({ presence }) => events.push(`join ${presence.name}`))
     room.on('update', ({ presence }) => events.push(`update ${presence.name}`))
     room.on('leave', ({ presence }) => events.push(`leave ${presence.name}`))
-    const other = await (await openClient(edge.url)).join<Person>('announced', {
+    const other = await (await openClient(edge.url)).room<Person>('announced', {
       presence: { name: 'Bob' },
-    })
+    }).ready
     await expect.poll(() => events).toEqual(['join Bob'])
     await expect.poll(() => other.peers[0]?.presence.name).toBe('Ada')
     other.updatePresence({ name: 'Robert' })
@@ -134,17 +134,17 @@ describe('a room', () => {
   it('is entered once, however often it is joined', async () => {
     const waypost = await openClient(edge.url)
     const name = newRoom()
-    await Promise.all(Array.from({ length: 20 }, () => waypost.join(name)))
-    const other = await (await openClient(edge.url)).join<Person>(name)
+    await Promise.all(Array.from({ length: 20 }, () => waypost.room(name).ready))
+    const other = await (await openClient(edge.url)).room<Person>(name).ready
     await expect.poll(() => other.peers.length).toBe(1)
-    await waypost.join<Person>(name, { presence: { name: 'Ada' } })
+    await waypost.room<Person>(name, { presence: { name: 'Ada' } }).ready
     await expect.poll(() => other.peers[0]?.presence.name).toBe('Ada')
   })
 
   it('can be joined again after it was left', async () => {
     const { ada, clients, name } = await pair()
     const leaving = ada.close()
-    const again = await clients[0]?.join(name)
+    const again = await clients[0]?.room(name).ready
     await leaving
     expect(again).not.toBe(ada)
     await expect.poll(() => again?.peers.length).toBe(1)
@@ -154,26 +154,26 @@ describe('a room', () => {
   it('accepts any printable name up to the maximum length', async () => {
     const waypost = await openClient(edge.url)
     for (const name of ['a/b?c#d', 'ümläut 🎉', '%2e%2e', '...', ' ']) {
-      expect((await waypost.join(name)).name).toBe(name)
+      expect((await waypost.room(name).ready).name).toBe(name)
     }
 
     for (const name of ['', '.', '..', 'a\nb', 'x'.repeat(129), '\ud800', 'waypost/mesh']) {
-      await expect(waypost.join(name)).rejects.toThrow(RangeError)
+      await expect(waypost.room(name).ready).rejects.toThrow(RangeError)
     }
 
-    await expect(waypost.join(7 as never)).rejects.toThrow(TypeError)
-    await expect(waypost.join('x', { presense: {} } as never)).rejects.toThrow(
+    await expect(waypost.room(7 as never).ready).rejects.toThrow(TypeError)
+    await expect(waypost.room('x', { presense: {} } as never).ready).rejects.toThrow(
       "Did you mean 'presence'?",
     )
     const presence = { name: 'x'.repeat(1_000) }
-    expect(await codeOf(waypost.join('x', { presence }))).toBe('too-large')
+    expect(await codeOf(waypost.room('x', { presence }).ready)).toBe('too-large')
   })
 
   it('refuses a new member once the edge’s member limit is reached', async () => {
     const small = await LocalEdge.start({ vars: { ROOM_PEERS_MAX: 1 } })
     try {
-      await (await openClient(small.url)).join('full')
-      expect(await codeOf((await openClient(small.url)).join('full'))).toBe('room-full')
+      await (await openClient(small.url)).room('full').ready
+      expect(await codeOf((await openClient(small.url)).room('full').ready)).toBe('room-full')
     } finally {
       await small.stop()
     }
@@ -182,7 +182,7 @@ describe('a room', () => {
   it('lets 16 peers that join at once see each other and receive all messages', async () => {
     const name = newRoom()
     const clients = await Promise.all(Array.from({ length: 16 }, () => openClient(edge.url)))
-    const rooms = await Promise.all(clients.map((waypost) => waypost.join(name)))
+    const rooms = await Promise.all(clients.map((waypost) => waypost.room(name).ready))
     await Promise.all(rooms.map((room) => expect.poll(() => room.peers.length).toBe(15)))
     const heard = rooms.map((room) => {
       const messages: unknown[] = []
@@ -203,7 +203,7 @@ describe('a room', () => {
 describe('a blocked peer', () => {
   it('disappears from the room, and its messages are rejected until it is unblocked', async () => {
     const { ada, bob, clients } = await pair()
-    const [waypost, other] = clients as [Waypost, Waypost]
+    const [waypost, other] = clients as [ReadyWaypost, ReadyWaypost]
     const heard: unknown[] = []
     const events: string[] = []
     ada.channel('chat').on('message', (text) => heard.push(text))
@@ -233,9 +233,9 @@ describe('a blocked peer', () => {
     const before = await openClient(edge.url, ada)
     await before.block(bob.id)
     await before.close()
-    const room = await (await openClient(edge.url, ada)).join('blocked')
-    await bob.join('blocked')
-    await (await openClient(edge.url)).join('blocked')
+    const room = await (await openClient(edge.url, ada)).room('blocked').ready
+    await bob.room('blocked').ready
+    await (await openClient(edge.url)).room('blocked').ready
     await expect.poll(() => room.peers.length).toBe(1)
     expect(room.peers[0]?.id).not.toBe(bob.id)
     rmSync(directory, { recursive: true })
@@ -247,8 +247,11 @@ describe('two tabs of one identity', () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-tabs-'))
     const ada = { identity: 'ada', directory }
     const tabs = [await openClient(edge.url, ada), await openClient(edge.url, ada)]
-    const [one, other] = [await tabs[0]?.join('tabs'), await tabs[1]?.join('tabs')] as [Room, Room]
-    const bob = await (await openClient(edge.url)).join('tabs')
+    const [one, other] = [await tabs[0]?.room('tabs').ready, await tabs[1]?.room('tabs').ready] as [
+      ReadyRoom,
+      ReadyRoom,
+    ]
+    const bob = await (await openClient(edge.url)).room('tabs').ready
     await expect.poll(() => bob.peers.length).toBe(2)
     expect(new Set(bob.peers.map(({ id }) => id)).size).toBe(1)
     expect(new Set(bob.peers.map(({ connectionId }) => connectionId)).size).toBe(2)
@@ -282,9 +285,10 @@ describe('a large room', () => {
   it('shows a new member the presence of all others, and delivers their messages', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
     const { name, rooms } = await openRoom<Person>(edge.url, people)
-    const namesOf = (room: Room<Person>) => room.peers.map(({ presence }) => presence.name).sort()
+    const namesOf = (room: ReadyRoom<Person>) =>
+      room.peers.map(({ presence }) => presence.name).sort()
     const waypost = await openClient(edge.url)
-    const room = await waypost.join<Person>(name, { presence: { name: 'Ada' } })
+    const room = await waypost.room<Person>(name, { presence: { name: 'Ada' } }).ready
     await expect.poll(() => namesOf(room)).toEqual(people.map(({ name }) => name).sort())
 
     for (const other of rooms) {
@@ -317,7 +321,7 @@ describe('a channel', () => {
       return messages
     })
 
-    const [ada, bob] = rooms as [Room<Person>, Room<Person>]
+    const [ada, bob] = rooms as [ReadyRoom<Person>, ReadyRoom<Person>]
     const value = {
       at: new Date(0),
       tags: new Set(['a']),

@@ -21,9 +21,9 @@ it('online() lists each user once, and nobody notices it', async () => {
   expect(await backend.online(name)).toEqual([])
 
   const ada = withAccess({ userId: 'ada', claims: { role: 'lead' } })
-  const room = await (await openClient(edge.url, ada)).join(name)
-  await (await openClient(edge.url, ada)).join(name)
-  await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
+  const room = await (await openClient(edge.url, ada)).room(name).ready
+  await (await openClient(edge.url, ada)).room(name).ready
+  await (await openClient(edge.url, withAccess({ userId: 'bob' }))).room(name).ready
   await expect.poll(() => room.peers.length).toBe(2)
 
   const events: unknown[] = []
@@ -39,7 +39,7 @@ it('online() lists each user once, and nobody notices it', async () => {
 it('the server sends as a peer with a mark, and then leaves', async () => {
   const name = newRoom()
   await backend.send('toasts', 'to nobody', { to: { room: name } })
-  const room = await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
+  const room = await (await openClient(edge.url, withAccess({ userId: 'ada' }))).room(name).ready
   expect(room.host.isSelf).toBe(true)
   await expect.poll(() => room.peers).toEqual([]) // The server lingers after its first message.
 
@@ -66,7 +66,10 @@ it('the server reaches only the room without a password', async () => {
   const name = newRoom()
   const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
   const bob = await openClient(edge.url, withAccess({ userId: 'bob' }))
-  const rooms = [await ada.join(name, { password: 'of this test' }), await bob.join(name)]
+  const rooms = [
+    await ada.room(name, { password: 'of this test' }).ready,
+    await bob.room(name).ready,
+  ]
   const receivers: unknown[] = []
   for (const room of rooms) {
     room.channel('toasts').on('message', () => void receivers.push(room.self.userId))

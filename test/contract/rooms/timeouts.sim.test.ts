@@ -50,8 +50,8 @@ it('times out every call of a client that is cut off after 30 seconds', async ()
     watch(ada.tab, () => ada.chat.send('hello')),
     watch(ada.tab, () => ada.chat.send('hello', { to: bob.id })),
     watch(ada.tab, () => ada.chat.request('hello', { to: bob.id })),
-    watch(ada.tab, () => ada.tab.waypost.join('elsewhere')),
-    watch(ada.tab, () => team.sdk.openTopic(ada.tab.waypost, 'news')),
+    watch(ada.tab, () => ada.tab.waypost.room('elsewhere').ready),
+    watch(ada.tab, () => team.sdk.openTopic(ada.tab.waypost, 'news').ready),
   ]
 
   await team.advance(30.1 * SECOND)

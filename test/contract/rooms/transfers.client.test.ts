@@ -5,7 +5,13 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import type { ByteStream, FileResult, IncomingFile, Room, Waypost } from '../../../client/index.ts'
+import type {
+  ByteStream,
+  FileResult,
+  IncomingFile,
+  ReadyRoom,
+  ReadyWaypost,
+} from '../../../client/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -19,7 +25,7 @@ afterAll(() => edge.stop())
 
 const trio = async () => {
   const { rooms } = await openRoom(edge.url, [{}, {}, {}])
-  return rooms as [Room, Room, Room]
+  return rooms as [ReadyRoom, ReadyRoom, ReadyRoom]
 }
 const bytesOf = (length: number) => Uint8Array.from({ length }, (_, i) => i * 7)
 
@@ -83,7 +89,7 @@ describe('an incomplete file', () => {
   // What follows the first part is more than a stream's window, so it cannot have arrived when the
   // transfer is stopped.
   const bytes = new Uint8Array(randomBytes(PART + 2_600_000))
-  const nextOffer = (room: Room) =>
+  const nextOffer = (room: ReadyRoom) =>
     new Promise<IncomingFile>((resolve) => room.channel('files').on('file', resolve))
   const equals = async (file: Blob | Response, expected: Uint8Array) =>
     Buffer.from(await file.arrayBuffer()).equals(expected)
@@ -94,7 +100,7 @@ describe('an incomplete file', () => {
     onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
     return async (identity: string) => {
       const waypost = await openClient(edge.url, { identity, directory })
-      return { waypost, room: await waypost.join(name) }
+      return { waypost, room: await waypost.room(name).ready }
     }
   }
 
@@ -142,7 +148,7 @@ describe('an incomplete file', () => {
   it('is continued only by the same contents from the same sender, and is deleted once complete', async () => {
     const load = pages()
     const [bob, ada, eve] = [await load('bob'), await load('ada'), await load('eve')]
-    const offer = async (from: Room, contents: Uint8Array<ArrayBuffer>) => {
+    const offer = async (from: ReadyRoom, contents: Uint8Array<ArrayBuffer>) => {
       const file = new File([contents], 'film', { lastModified: 1 })
       from
         .channel('files')
@@ -193,11 +199,11 @@ describe('a stream', () => {
 describe('a file or stream transfer', () => {
   const pair = async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-    const [ada, bob] = rooms as [Room, Room]
-    return { ada, bob, to: clients[1]!.id, clients: clients as [Waypost, Waypost] }
+    const [ada, bob] = rooms as [ReadyRoom, ReadyRoom]
+    return { ada, bob, to: clients[1]!.id, clients: clients as [ReadyWaypost, ReadyWaypost] }
   }
 
-  const sendText = async (room: Room, to: string, text: string) =>
+  const sendText = async (room: ReadyRoom, to: string, text: string) =>
     new Blob([text]).stream().pipeTo((await room.channel('bytes').open({ to })).writable)
 
   it('fails if too many streams are waiting for a listener, and the waiting streams stay readable after the sender closes', async () => {
@@ -233,7 +239,7 @@ describe('a file or stream transfer', () => {
 
   it('to the whole room reports the result of each peer, without waiting for one that does not answer', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}, {}])
-    const [ada, bob, eve, slow] = rooms as [Room, Room, Room, Room]
+    const [ada, bob, eve, slow] = rooms as [ReadyRoom, ReadyRoom, ReadyRoom, ReadyRoom]
     const received = new Promise<File>((resolve) =>
       bob.channel('files').on('file', (file) => resolve(file.accept())),
     )
@@ -303,7 +309,7 @@ describe('a file or stream transfer', () => {
       newRoom(),
     ]
 
-    const [bob, ada] = [await receiver.join(name), await sender.join(name)]
+    const [bob, ada] = [await receiver.room(name).ready, await sender.room(name).ready]
     let cuts = 0
     const onProgress = (fraction: number) => fraction > 0.01 && cuts++ === 0 && proxy.cut()
     const received = new Promise<File>((resolve) =>

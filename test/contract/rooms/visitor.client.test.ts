@@ -15,8 +15,8 @@ it('gives a room that reconnects the message of a visitor that has come and gone
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   onTestFinished(() => proxy.close())
   const name = newRoom()
-  await (await openClient(edge.url)).join(name)
-  const room = await (await openClient(proxy.url)).join(name)
+  await (await openClient(edge.url)).room(name).ready
+  const room = await (await openClient(proxy.url)).room(name).ready
 
   const seen: string[] = []
   room.on('missed', () => seen.push('missed'))
@@ -26,7 +26,7 @@ it('gives a room that reconnects the message of a visitor that has come and gone
     .on('message', (text, { from }) => seen.push(`${from.presence.name}: ${text}`))
 
   proxy.goSilent()
-  const visit = await (await openClient(edge.url)).join(name, { presence: { name: 'Eve' } })
+  const visit = await (await openClient(edge.url)).room(name, { presence: { name: 'Eve' } }).ready
   await visit.channel('chat').send('hello')
   await visit.close()
   proxy.cut()

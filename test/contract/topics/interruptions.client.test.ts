@@ -21,7 +21,7 @@ it('emits missed when a publisher arrives that has sent messages at another edge
   const proxy = await FlakyProxy.before(Number(new URL(first.url).port))
   onTestFinished(() => proxy.close())
   const bob = await subscribe(second.url, name)
-  const ada = await openTopic(await openClient([proxy.url, second.url]), name)
+  const ada = await openTopic(await openClient([proxy.url, second.url]), name).ready
 
   // A message from the first second of a subscription may predate it, and does not count as lost.
   await sleep(2_000)

@@ -130,7 +130,7 @@ it('drops messages that fail the schema or come from a blocked peer', async () =
 
 it('buffers messages until the first listener is added', async () => {
   const [ada, bob] = await pair()
-  const late = await openTopic(await openClient(edge.url), ada.topic.name)
+  const late = await openTopic(await openClient(edge.url), ada.topic.name).ready
   await ada.topic.send('early')
   await bob.has('early')
   expect(await new Promise((resolve) => late.on('message', resolve))).toBe('early')
@@ -139,7 +139,7 @@ it('buffers messages until the first listener is added', async () => {
 it('emits a missed event if the buffer overflows before the first listener is added', async () => {
   const [ada] = await pair()
   const bob = await subscribe(edge.url, ada.topic.name)
-  const late = await openTopic(bob.waypost, ada.topic.name)
+  const late = await openTopic(bob.waypost, ada.topic.name).ready
   const numbers = Array.from({ length: 101 }, (_, i) => i)
   await Promise.all(numbers.map((number) => ada.topic.send(number)))
   await bob.has(...numbers)
@@ -191,7 +191,7 @@ it('gives each caller of openTopic its own timeout', async () => {
   const name = newRoom()
   proxy.goSilent()
   const [hasty, patient, hastyToo] = [50, 30_000, 50].map((timeoutMs) =>
-    codeOf(openTopic(waypost, name, { timeoutMs })),
+    codeOf(openTopic(waypost, name, { timeoutMs }).ready),
   )
   expect(await Promise.all([hasty, hastyToo])).toEqual(['edge-unreachable', 'edge-unreachable'])
   proxy.speak()
@@ -210,19 +210,25 @@ it('refuses an oversized message, and a burst above the rate limit', async () =>
 
 it('names the invalid argument when openTopic is misused', async () => {
   const waypost = await openClient(edge.url)
-  await expect(openTopic(waypost, 'waypost/x')).rejects.toThrow(/invalid name/)
-  await expect(openTopic(waypost, 'a', { password: undefined as never })).rejects.toThrow(
+  await expect(openTopic(waypost, 'waypost/x').ready).rejects.toThrow(/invalid name/)
+  await expect(openTopic(waypost, 'a', { password: undefined as never }).ready).rejects.toThrow(
     /password must be/,
   )
-  await expect(openTopic(waypost, 'a', { gossip: { wantMs: 0 } })).rejects.toThrow(/gossip.wantMs/)
-  expect(await codeOf(openTopic(waypost, 'a', { signal: AbortSignal.abort() }))).toBe('aborted')
+  await expect(openTopic(waypost, 'a', { gossip: { wantMs: 0 } }).ready).rejects.toThrow(
+    /gossip.wantMs/,
+  )
+  expect(await codeOf(openTopic(waypost, 'a', { signal: AbortSignal.abort() }).ready)).toBe(
+    'aborted',
+  )
 })
 
 it('keeps a second handle to a topic open after the first closes, and requires all handles to use the same schema', async () => {
   const [ada, bob] = await pair()
-  const second = await openTopic(bob.waypost, bob.topic.name)
+  const second = await openTopic(bob.waypost, bob.topic.name).ready
   const schema = { '~standard': { validate: (value: unknown) => ({ value }) } }
-  await expect(openTopic(bob.waypost, second.name, { schema })).rejects.toThrow(/another `schema`/)
+  await expect(openTopic(bob.waypost, second.name, { schema }).ready).rejects.toThrow(
+    /another `schema`/,
+  )
   await bob.topic.close()
   await ada.topic.send('still here')
   expect(await new Promise((resolve) => second.on('message', resolve))).toBe('still here')

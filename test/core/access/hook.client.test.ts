@@ -18,7 +18,7 @@ afterAll(() => edge.stop())
 const setAnswer = (user: string, answer: unknown) =>
   fetch(`${edge.url}/users/${user}`, { method: 'PUT', body: JSON.stringify(answer) })
 const join = async (user: string, room: string) =>
-  (await openClient(`${edge.url}/edge`, { token: () => user })).join(room)
+  (await openClient(`${edge.url}/edge`, { token: () => user })).room(room).ready
 
 it('the authorize hook grants or denies access per user and room', async () => {
   await setAnswer('ada@kitchen', {})
@@ -40,7 +40,7 @@ it('changing the result of the authorize hook updates a member’s claims and ri
   const name = newRoom()
 
   // This client has no token, like an application that uses cookies.
-  const watcher = await (await openClient(`${edge.url}/edge`)).join(name)
+  const watcher = await (await openClient(`${edge.url}/edge`)).room(name).ready
   const bob = await join('bob', name)
   await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'editor' })
   await setAnswer('bob', { claims: { role: 'reader' }, rights: ['join'] })

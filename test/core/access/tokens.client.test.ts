@@ -58,7 +58,9 @@ it.each([
   ['an ES256 signature', signed('ES256', { exp, aud: 'waypost' })],
   ['an EdDSA signature', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
 ])('a token with %s grants access to the room', async (_, token) => {
-  expect((await (await openClient(edge.url, { token })).join('team-7')).state).toBe('connected')
+  expect((await (await openClient(edge.url, { token })).room('team-7').ready).state).toBe(
+    'connected',
+  )
 })
 
 it.each([
@@ -81,7 +83,7 @@ it.each([
   ['a `rooms` claim that is not a list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
   ['status 403 from the token endpoint', () => new Response('', { status: 403 }), 'status 403'],
 ])('join() reports the reason when it rejects a token with %s', async (_, token, reason) => {
-  const joining = (await openClient(edge.url, { token })).join('team-7')
+  const joining = (await openClient(edge.url, { token })).room('team-7').ready
   await expect(joining).rejects.toMatchObject({
     code: 'not-allowed',
     message: expect.stringContaining(reason),
@@ -92,7 +94,7 @@ it.each([502, 'throws'] as const)(
   'join() tries again if the token endpoint fails at first (%s)',
   async (status) => {
     const endpoint = new TokenEndpoint(status)
-    const joining = (await openClient(edge.url, { token: endpoint.token })).join(newRoom())
+    const joining = (await openClient(edge.url, { token: endpoint.token })).room(newRoom()).ready
     await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
     endpoint.status = 200
     expect((await joining).state).toBe('connected')
@@ -110,7 +112,7 @@ it.each([
 
     // On a slow machine, a call can time out before it has asked for a token.
     const attempt = () =>
-      waypost.join(newRoom(), { timeoutMs: 300 }).catch((error: unknown) => error)
+      waypost.room(newRoom(), { timeoutMs: 300 }).ready.catch((error: unknown) => error)
     await expect.poll(attempt).toMatchObject({
       code: 'edge-unreachable',
       message: expect.stringContaining(cause),
@@ -123,17 +125,17 @@ it('status() reports an ended login until token() succeeds again, but not the re
   const waypost = await openClient(edge.url, { token: endpoint.token })
   const errors: unknown[] = []
   waypost.on('status', ({ error }) => errors.push(error))
-  expect([await codeOf(waypost.join(newRoom())), waypost.status().error]).toEqual([
+  expect([await codeOf(waypost.room(newRoom()).ready), waypost.status().error]).toEqual([
     'not-allowed',
     undefined,
   ])
   endpoint.status = 401
-  expect(await codeOf(waypost.join(newRoom()))).toBe('not-allowed')
+  expect(await codeOf(waypost.room(newRoom()).ready)).toBe('not-allowed')
   await expect
     .poll(() => errors.at(-1))
     .toMatchObject({ code: 'not-allowed', message: 'the login has ended' })
   endpoint.status = 200
-  await waypost.join(newRoom())
+  await waypost.room(newRoom()).ready
   await expect.poll(() => errors.at(-1)).toBeUndefined()
 })
 
@@ -142,7 +144,7 @@ it('a token() that throws not-allowed is called only once, even if the client ha
   const token = vi.fn(() => Promise.reject(refusal))
   const waypost = await openClient([edge.url, 'http://127.0.0.1:9'], { token })
   await expect.poll(() => reportOf(waypost).edges).toHaveLength(2)
-  await expect(waypost.join('team-7')).rejects.toBe(refusal)
+  await expect(waypost.room('team-7').ready).rejects.toBe(refusal)
   expect(token.mock.calls).toEqual([['team-7']])
 })
 
@@ -150,7 +152,7 @@ it('join() reports a cryptographic failure on this device instead of blaming the
   const waypost = await openClient(edge.url, withAccess({}))
   const failure = new DOMException('Ed25519 is not supported', 'NotSupportedError')
   vi.spyOn(getClient(waypost).parts.identity.key, 'signCompact').mockRejectedValue(failure)
-  await expect(waypost.join(newRoom())).rejects.toMatchObject({
+  await expect(waypost.room(newRoom()).ready).rejects.toMatchObject({
     code: 'unsupported',
     cause: failure,
   })
@@ -192,9 +194,12 @@ it('members see each other’s user id and claims', async () => {
     await openClient(edge.url, withAccess(user)),
     await openClient(edge.url, withAccess({ userId: 'bob' })),
   ]
-  const first = await zoe.join(newRoom())
+  const first = await zoe.room(newRoom()).ready
   expect(first.self.claims).toEqual(user.claims)
-  expect(await bob.join(first.name)).toMatchObject({ self: { claims: undefined }, peers: [user] })
+  expect(await bob.room(first.name).ready).toMatchObject({
+    self: { claims: undefined },
+    peers: [user],
+  })
   await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
   bob.channel('who').on('message', (_, { from }) => from)
 
@@ -210,8 +215,8 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({ rights: ['join'] })),
   ]
-  const stage = await player.join(newRoom())
-  const seats = await spectator.join(stage.name, { presence: { name: 'Eve' } })
+  const stage = await player.room(newRoom()).ready
+  const seats = await spectator.room(stage.name, { presence: { name: 'Eve' } }).ready
   const received: unknown[] = []
 
   for (const owner of [stage, player]) {
@@ -242,8 +247,9 @@ it('an expiring token is renewed without reconnecting, and a member that cannot 
     tokens++
     return withAccessFor(4_000).token()
   }
-  const renewing = await (await openClient(edge.url, { token })).join(newRoom())
-  const expiring = await (await openClient(edge.url, withAccessFor(5_000))).join(renewing.name)
+  const renewing = await (await openClient(edge.url, { token })).room(newRoom()).ready
+  const expiring = await (await openClient(edge.url, withAccessFor(5_000))).room(renewing.name)
+    .ready
   const states: string[] = []
   renewing.on('state', (state) => states.push(state))
   const error = await new Promise((resolve) =>
@@ -265,8 +271,8 @@ it('a peer that has left the room cannot exchange messages with the application 
 
   const received: unknown[] = []
   ada.channel('chat').on('message', (text) => received.push(text))
-  const room = await ada.join(newRoom())
-  const hers = await eve.join(room.name)
+  const room = await ada.room(newRoom()).ready
+  const hers = await eve.room(room.name).ready
   await expect.poll(() => room.peers.length).toBe(1)
   await eve.channel('chat').send('inside', { to: ada.id })
   await hers.close()
@@ -285,7 +291,8 @@ it('a peer that has left the room cannot exchange messages with the application 
 it("a token's rooms apply to the name of a room with a password", async () => {
   const name = newRoom()
   const join = async (userId: string, rooms: string[]) =>
-    (await openClient(edge.url, withAccess({ userId, rooms }))).join(name, { password: 'right' })
+    (await openClient(edge.url, withAccess({ userId, rooms }))).room(name, { password: 'right' })
+      .ready
   await join('ada', [name])
   const room = await join('bob', [name])
   await expect.poll(() => room.peers).toMatchObject([{ userId: 'ada' }])
@@ -295,10 +302,10 @@ it("a token's rooms apply to the name of a room with a password", async () => {
 it('a spectator who enters an empty room with a password does not lock the team out', async () => {
   const name = newRoom()
   const spectator = await openClient(edge.url, withAccess({ userId: 'eve', rights: ['join'] }))
-  const evesRoom = await spectator.join(name, { password: 'mine now' })
+  const evesRoom = await spectator.room(name, { password: 'mine now' }).ready
 
-  await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
-  const room = await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
+  await (await openClient(edge.url, withAccess({ userId: 'ada' }))).room(name).ready
+  const room = await (await openClient(edge.url, withAccess({ userId: 'bob' }))).room(name).ready
   await expect.poll(() => room.peers).toMatchObject([{ userId: 'ada' }])
   expect(evesRoom.peers).toEqual([])
 })
@@ -307,8 +314,8 @@ it('a member is shown as reconnecting, not as having left, if its token endpoint
   let isDown = false
   const token = () =>
     isDown ? Promise.reject(new Error('status 502')) : withAccessFor(2_000).token()
-  const watcher = await (await openClient(edge.url, withAccess({}))).join(newRoom())
-  const room = await (await openClient(edge.url, { token })).join(watcher.name)
+  const watcher = await (await openClient(edge.url, withAccess({}))).room(newRoom()).ready
+  const room = await (await openClient(edge.url, { token })).room(watcher.name).ready
   const received: unknown[] = []
   room.channel('chat').on('message', (text) => received.push(text))
   await expect.poll(() => watcher.peers.length).toBe(1)
@@ -340,7 +347,7 @@ it('a token that expires before it reaches the edge is replaced', async () => {
     return expired()
   }
 
-  const room = await (await openClient(edge.url, { token })).join(newRoom())
+  const room = await (await openClient(edge.url, { token })).room(newRoom()).ready
   expect([isFirst, room.state]).toEqual([false, 'connected'])
 })
 
@@ -348,12 +355,12 @@ it('a client with a token leaves an edge that has lost its secret, and joins no 
   const reopened = await LocalEdge.start({ vars: CLOSED })
   onTestFinished(() => reopened.stop())
   const waypost = await openClient(reopened.url, withAccess({}))
-  const room = await waypost.join('team')
+  const room = await waypost.room('team').ready
 
   await reopened.restart({})
 
   await expect.poll(() => room.state).toBe('closed')
-  await expect(waypost.join('other')).rejects.toMatchObject({
+  await expect(waypost.room('other').ready).rejects.toMatchObject({
     code: 'not-allowed',
     message: expect.stringContaining('the edge is open to everyone'),
     hint: "Set the edge's TOKEN_SECRET, or remove `token`",

@@ -37,9 +37,9 @@ describe('a pass', () => {
     const before = await passesGiven(edge)
     const requests = vi.spyOn(globalThis, 'fetch')
     const waypost = await openClient(edge.url, { relayOnly: true })
-    await waypost.join(newRoom())
+    await waypost.room(newRoom()).ready
     expect(requests).not.toHaveBeenCalled()
-    await Promise.all([waypost.join(newRoom()), waypost.join(newRoom())])
+    await Promise.all([waypost.room(newRoom()).ready, waypost.room(newRoom()).ready])
     expect((await passesGiven(edge)) - before).toBe(1)
   })
 
@@ -57,9 +57,9 @@ describe('a pass', () => {
     })
 
     const waypost = await openClient(edge.url)
-    const room = await waypost.join(newRoom())
+    const room = await waypost.room(newRoom()).ready
     await expect.poll(() => passes.length).toBe(2)
-    await waypost.join(newRoom())
+    await waypost.room(newRoom()).ready
     expect([room.state, (await passesGiven(edge)) - before]).toEqual(['connected', 1])
   })
 })
@@ -74,12 +74,12 @@ describe('proof of work for a pass', () => {
   it('is interrupted, and join() rejects, if the call is aborted or times out or the client closes', async () => {
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
-    const aborted = codeOf(waypost.join(newRoom(), { signal: abort.signal }))
+    const aborted = codeOf(waypost.room(newRoom(), { signal: abort.signal }).ready)
     setImmediate(() => abort.abort())
     expect(await aborted).toBe('aborted')
-    expect(await codeOf(waypost.join(newRoom(), { timeoutMs: 200 }))).toBe('edge-unreachable')
+    expect(await codeOf(waypost.room(newRoom(), { timeoutMs: 200 }).ready)).toBe('edge-unreachable')
     expect(reportOf(waypost).rooms).toEqual([])
-    const closed = codeOf(waypost.join(newRoom()))
+    const closed = codeOf(waypost.room(newRoom()).ready)
     await waypost.close()
     expect(await closed).toBe('closed')
   })
@@ -92,7 +92,7 @@ describe('proof of work for a pass', () => {
     }
 
     const waypost = await openClient(edge.url)
-    const joining = codeOf(waypost.join(newRoom()))
+    const joining = codeOf(waypost.room(newRoom()).ready)
     await expect.poll(() => workedMs(400), { timeout: 40_000 }).toBeGreaterThan(100)
     await waypost.close()
     expect(await joining).toBe('closed')
@@ -112,7 +112,7 @@ describe('rotation of PASS_SECRET', () => {
     await edge.restart({ ...vars, PASS_SECRET: first })
     const [alice, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const name = newRoom()
-    const rooms = [await alice.join(name), await bob.join(name)]
+    const rooms = [await alice.room(name).ready, await bob.room(name).ready]
     const together = () => rooms.map(({ state, peers }) => [state, peers.length])
     const areBack = () =>
       expect
@@ -122,7 +122,7 @@ describe('rotation of PASS_SECRET', () => {
     expect(await passesGiven(edge)).toBe(2)
 
     await edge.restart({ ...vars, PASS_SECRET: second, PASS_SECRET_PREVIOUS: first })
-    await alice.join(newRoom()) // The client still uses its existing pass.
+    await alice.room(newRoom()).ready // The client still uses its existing pass.
     await areBack()
     expect(await passesGiven(edge)).toBe(0)
 

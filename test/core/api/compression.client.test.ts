@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { codeOf, openRoom } from '../../support/clients.ts'
@@ -20,7 +20,10 @@ const TEXT = 'The quick brown fox jumps over the lazy dog. '.repeat(1_000)
 
 async function pair() {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const [[waypost, { id: to }], [ada, bob]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
+  const [[waypost, { id: to }], [ada, bob]] = [
+    clients as [ReadyWaypost, ReadyWaypost],
+    rooms as [ReadyRoom, ReadyRoom],
+  ]
   const received: unknown[] = []
   bob.channel('log').on('message', (message) => received.push(message))
 

@@ -1,9 +1,9 @@
 // Tests how `connect().join()` ends while the client is still waiting for a feature's code.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { connect } from '../../../client/connect.ts'
 import type { Feature } from '../../../client/core/api.ts'
 import { DOWNLOAD_TIMEOUT_MS } from '../../../client/core/base/lazy-code.ts'
+import { connect } from '../../support/connect.ts'
 
 const EDGE = 'https://edge.invalid'
 const hanging: Feature = { name: 'hanging', load: () => new Promise(() => {}) }
@@ -16,7 +16,7 @@ it.each([
   { download: 'hangs', feature: hanging },
 ])('rejects like `connect()` if a download $download', async ({ feature }) => {
   vi.useFakeTimers()
-  const joining = connect(EDGE, { features: [feature] }).join('lobby')
+  const joining = connect(EDGE, { features: [feature] }).room('lobby').ready
   const outcome = joining.catch((error: unknown) => error)
 
   await vi.advanceTimersByTimeAsync(DOWNLOAD_TIMEOUT_MS)
@@ -32,7 +32,7 @@ it.each(['connect', 'join'])('rejects at once if %s() is aborted', async (call) 
   const controller = new AbortController()
   const { signal } = controller
   const connecting = connect(EDGE, { features: [hanging], ...(call === 'connect' && { signal }) })
-  const joining = connecting.join('lobby', call === 'join' ? { signal } : {})
+  const joining = connecting.room('lobby', call === 'join' ? { signal } : {}).ready
   const outcome = joining.catch((error: unknown) => error)
 
   controller.abort()
@@ -42,7 +42,7 @@ it.each(['connect', 'join'])('rejects at once if %s() is aborted', async (call) 
 
 it('counts its timeout from the call', async () => {
   vi.useFakeTimers()
-  const joining = connect(EDGE, { features: [hanging] }).join('lobby', { timeoutMs: 200 })
+  const joining = connect(EDGE, { features: [hanging] }).room('lobby', { timeoutMs: 200 }).ready
   const outcome = joining.catch((error: unknown) => error)
 
   await vi.advanceTimersByTimeAsync(200)

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { UNACKNOWLEDGED } from '../../../client/core/link/handling.ts'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients.ts'
@@ -21,8 +21,8 @@ afterAll(() => edge.stop())
 it("the edge cannot pass off one member's broadcasts or presence as another's", async () => {
   const people = Array.from({ length: SMALL_ROOM_PEERS_MAX + 1 }, () => ({ vote: 'none' }))
   const { name, clients, rooms } = await openRoom<{ vote: string }>(edge.url, people)
-  const [ada, bob, eve] = clients as [Waypost, Waypost, Waypost]
-  const [adasRoom, bobsRoom, evesRoom] = rooms as Room<{ vote: string }>[]
+  const [ada, bob, eve] = clients as [ReadyWaypost, ReadyWaypost, ReadyWaypost]
+  const [adasRoom, bobsRoom, evesRoom] = rooms as ReadyRoom<{ vote: string }>[]
   if (!adasRoom || !bobsRoom || !evesRoom) {
     throw new Error('the room is too small')
   }
@@ -49,7 +49,8 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
   // It then puts a presence that Eve has sealed into Ada's entry of the roster.
   const eveAtBob = machine.roster.get(eve.connectionId)!
   evesRoom.updatePresence({ vote: 'no' })
-  const voteOf = (peer: Waypost) => bobsRoom.peers.find(({ id }) => id === peer.id)?.presence.vote
+  const voteOf = (peer: ReadyWaypost) =>
+    bobsRoom.peers.find(({ id }) => id === peer.id)?.presence.vote
   await expect.poll(() => voteOf(eve)).toBe('no')
   adaAtBob.metadata = eveAtBob.metadata
   listener({ kind: 'entryChanged', member: adaAtBob })
@@ -62,7 +63,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
 
 it("sends nothing to a peer that has been given the recipient's former connection id", async () => {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const [ada, eve] = clients as [Waypost, Waypost]
+  const [ada, eve] = clients as [ReadyWaypost, ReadyWaypost]
   const stolen: unknown[] = []
   rooms[1]!.channel('dm').on('message', (text) => stolen.push(text))
 
@@ -87,9 +88,9 @@ it("sends nothing to a peer that has been given the recipient's former connectio
 
 it("accepts no reply from a peer that has been given the recipient's former connection id", async () => {
   const [ada, bob, eve] = (await openRoom(edge.url, [{}, {}, {}])).clients as [
-    Waypost,
-    Waypost,
-    Waypost,
+    ReadyWaypost,
+    ReadyWaypost,
+    ReadyWaypost,
   ]
 
   bob.channel('vote').on('message', () => 'yes')
@@ -109,7 +110,7 @@ it("accepts no reply from a peer that has been given the recipient's former conn
 
 it("offers no file to a peer that is given the recipient's connection id while the code for streams is loading", async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
-  const [ada, bob, eve] = clients as [Waypost, Waypost, Waypost]
+  const [ada, bob, eve] = clients as [ReadyWaypost, ReadyWaypost, ReadyWaypost]
   const stolen: string[] = []
   rooms[2]!
     .channel('files')

@@ -5,7 +5,7 @@ import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
 import { Listeners } from '../../../client/core/base/listeners.ts'
 import { identitiesIn } from '../../../client/core/identity/identity-manager.ts'
-import { connect } from '../../../client/index.ts'
+import { connect } from '../../support/connect.ts'
 
 /** Bypasses the type checker, so that tests can pass invalid arguments. */
 const loosely = (value: unknown) => value as never

@@ -4,7 +4,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
-import type { Channel, Room, Waypost } from '../../../client/index.ts'
+import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { codeOf, openRoom } from '../../support/clients.ts'
@@ -21,8 +21,8 @@ const STRANGER = peerIdText(new Uint8Array(32).fill(9))
 
 async function pair() {
   const { clients, rooms, name } = await openRoom(edge.url, [{}, {}])
-  const [ada, bob] = rooms as [Room, Room]
-  return { ada, bob, name, clients: clients as [Waypost, Waypost] }
+  const [ada, bob] = rooms as [ReadyRoom, ReadyRoom]
+  return { ada, bob, name, clients: clients as [ReadyWaypost, ReadyWaypost] }
 }
 
 describe('a message', () => {

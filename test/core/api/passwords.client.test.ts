@@ -7,7 +7,7 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { getLinks } from '../../../client/core/internals.ts'
 import { RoomConnection } from '../../../client/core/room/room-connection.ts'
-import type { Channel, Room, Waypost } from '../../../client/index.ts'
+import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -33,13 +33,13 @@ afterAll(() => edge.stop())
 
 async function enter(roomName: string, name: string) {
   const waypost = await openClient(edge.url)
-  return { waypost, room: await waypost.join(roomName, { password, presence: { name } }) }
+  return { waypost, room: await waypost.room(roomName, { password, presence: { name } }).ready }
 }
 
-const sees = (room: Room, names: readonly string[]) =>
+const sees = (room: ReadyRoom, names: readonly string[]) =>
   expect.poll(() => room.peers.map(({ presence }) => presence.name).sort(), SLOW).toEqual(names)
 
-const drops = (waypost: Waypost, reason: string) =>
+const drops = (waypost: ReadyWaypost, reason: string) =>
   expect.poll(() => getClient(waypost).drops.of(reason), SLOW)
 
 function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown[] {
@@ -51,7 +51,7 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 /** The part of the room's address that stands for the password. The edge sees it. */
 async function tagOf(room: string): Promise<string> {
   const setTag = vi.spyOn(RoomConnection.prototype, 'setPasswordTag')
-  await (await (await openClient(edge.url)).join(room, { password })).close()
+  await (await (await openClient(edge.url)).room(room, { password }).ready).close()
 
   const [tag] = setTag.mock.lastCall!
   setTag.mockRestore()
@@ -59,7 +59,7 @@ async function tagOf(room: string): Promise<string> {
 }
 
 /** Joins the protected room without its password, as a peer of the edge's operator could. */
-async function intrude(waypost: Waypost, name: string): Promise<Room> {
+async function intrude(waypost: ReadyWaypost, name: string): Promise<ReadyRoom> {
   const tag = await tagOf(name)
   const client = getClient(waypost)
   const makeRoom = client.makeRoom.bind(client)
@@ -69,7 +69,7 @@ async function intrude(waypost: Waypost, name: string): Promise<Room> {
     return room
   }
 
-  return waypost.join(name, { presence: { name: 'Eve' } })
+  return waypost.room(name, { presence: { name: 'Eve' } }).ready
 }
 
 /** Joins the protected room as a member that claims to have the password. */
@@ -92,7 +92,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   it('lead to separate rooms, whoever comes first', async () => {
     const name = newRoom()
     const join = async (options: { password?: string }, who: string) =>
-      (await openClient(edge.url)).join(name, { ...options, presence: { name: who } })
+      (await openClient(edge.url)).room(name, { ...options, presence: { name: who } }).ready
     const passwords = [{ password: 'wrong' }, {}, { password }]
 
     const inboxes: unknown[][] = []
@@ -117,17 +117,17 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const ada = await enter(name, 'Ada')
     const inbox = inboxOf(ada.room)
     const bob = await openClient(edge.url)
-    const mistyped = await bob.join(name, { password: 'wrong' })
-    await expect(bob.join(name, { password })).rejects.toThrow(/already .* another password/)
+    const mistyped = await bob.room(name, { password: 'wrong' }).ready
+    await expect(bob.room(name, { password }).ready).rejects.toThrow(/already .* another password/)
     expect(getClient(ada.waypost).links.all.size).toBe(0)
 
     void mistyped.close()
-    const room = await bob.join(name, { password, presence: { name: 'Bob' } })
+    const room = await bob.room(name, { password, presence: { name: 'Bob' } }).ready
     await room.channel('chat').send('hello')
     await sees(ada.room, ['Bob'])
     await expect.poll(() => inbox).toEqual(['hello'])
-    expect((await bob.join(name, { password })).peers).toBe(room.peers)
-    await expect(bob.join(newRoom(), { password: '' })).rejects.toThrow(TypeError)
+    expect((await bob.room(name, { password }).ready).peers).toBe(room.peers)
+    await expect(bob.room(newRoom(), { password: '' }).ready).rejects.toThrow(TypeError)
   })
 
   it("deny a link to a peer that has copied a member's credentials", async () => {
@@ -150,13 +150,13 @@ describe('room passwords', { timeout: 90_000 }, () => {
 
   it('work between members that already have a link through another room', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-    const [ada, bob] = clients as [Waypost, Waypost]
+    const [ada, bob] = clients as [ReadyWaypost, ReadyWaypost]
     const pings = inboxOf(rooms[0]!)
     await rooms[1]!.channel('chat').send('before')
 
     const name = newRoom()
-    const inbox = inboxOf(await ada.join(name, { password }))
-    await (await bob.join(name, { password })).channel('chat').send('hello', { to: ada.id })
+    const inbox = inboxOf(await ada.room(name, { password }).ready)
+    await (await bob.room(name, { password }).ready).channel('chat').send('hello', { to: ada.id })
     await rooms[1]!.channel('chat').send('after')
     await expect.poll(() => [inbox, pings], SLOW).toEqual([['hello'], ['before', 'after']])
   })
@@ -165,17 +165,19 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const waypost = await openClient(edge.url)
     const derive = vi.spyOn(crypto.subtle, 'deriveBits').mockReturnValue(new Promise(() => {}))
     onTestFinished(() => derive.mockRestore())
-    await expect(waypost.join(newRoom(), { password, timeoutMs: 100 })).rejects.toMatchObject({
-      code: 'timeout',
-      message: expect.stringContaining('preparing the password'),
-    })
+    await expect(waypost.room(newRoom(), { password, timeoutMs: 100 }).ready).rejects.toMatchObject(
+      {
+        code: 'timeout',
+        message: expect.stringContaining('preparing the password'),
+      },
+    )
   })
 
   it('prevent a peer that knows the room’s address, and is linked through another room, from sending or receiving the protected room’s messages', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-    const [ada, eve] = clients as [Waypost, Waypost]
+    const [ada, eve] = clients as [ReadyWaypost, ReadyWaypost]
     const name = newRoom()
-    const room = await ada.join(name, { password, presence: { name: 'Ada' } })
+    const room = await ada.room(name, { password, presence: { name: 'Ada' } }).ready
 
     const evesRoom = await intrude(eve, name)
     const inboxes = [inboxOf(room), inboxOf(evesRoom)]
@@ -201,7 +203,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const { connection, members } = getClient(ada).rooms.byName.get(lobby)!
     connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
 
-    const room = await ada.join(name, { password })
+    const room = await ada.room(name, { password }).ready
     await room.channel('chat').send('secret', { to: bob.waypost.id })
     expect([room.peers.map(({ id }) => id), inbox]).toEqual([[bob.waypost.id], ['secret']])
   })
@@ -231,7 +233,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
       .toEqual(['connected', 'connected'])
     bob.room.updatePresence({ name: 'Bobby' })
     await sees(ada.room, ['Bobby'])
-    expect((await (await openClient(edge.url)).join(name)).peers).toEqual([])
+    expect((await (await openClient(edge.url)).room(name).ready).peers).toEqual([])
   })
 })
 
@@ -241,7 +243,7 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   const inbox = inboxOf(ada)
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
   await meet(getFeatureHost(ada, 'test'), name).wait()
-  await eve.join(name)
+  await eve.room(name).ready
   expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
   expect(await codeOf(eve.channel('chat').open({ to: ada.id }))).toBe('declined')
@@ -253,11 +255,11 @@ it("a feature's guest in an application's room is not waited for, and is never t
   const [guest, ada] = [await openClient(edge.url), await openClient(edge.url)]
   await meet(getFeatureHost(guest, 'test'), name).wait()
 
-  const room = await ada.join(name)
+  const room = await ada.room(name).ready
   expect(room.host.isSelf).toBe(true)
   expect(room.peers.map(({ id }) => id)).toEqual([guest.id])
 
-  const later = await guest.join(name, { presence: { name: 'Bob' } })
+  const later = await guest.room(name, { presence: { name: 'Bob' } }).ready
   await expect.poll(() => room.peers).toMatchObject([{ presence: { name: 'Bob' } }])
   expect(later.host.id).toBe(ada.id)
 })
@@ -265,7 +267,7 @@ it("a feature's guest in an application's room is not waited for, and is never t
 it('a meeting leaves its room only when neither the application nor another meeting needs it', async () => {
   const [shared, hidden] = [newRoom(), newRoom()]
   const ada = await openClient(edge.url)
-  await ada.join(shared)
+  await ada.room(shared).ready
   const host = getFeatureHost(ada, 'test')
   const [guest, first, second] = [meet(host, shared), meet(host, hidden), meet(host, hidden)]
   await second.wait()
@@ -284,12 +286,12 @@ it('a message that arrives just before its sender appears in a room is delivered
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
   await meet(getFeatureHost(ada, 'test'), name).wait()
-  await bob.join(name)
+  await bob.room(name).ready
   const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
   const sending = [codeOf(send('early')), codeOf(send('x'.repeat(70_000)))]
   await drops(ada, 'stranger').toBe(1)
   expect(inbox).toEqual([])
-  await ada.join(name)
+  await ada.room(name).ready
   expect(await Promise.all(sending)).toEqual(['none', 'declined'])
   await send('later')
   await expect.poll(() => inbox).toEqual(['early', 'later'])
@@ -305,7 +307,7 @@ it.each([{}, { password }])(
       await openClient(edge.url),
     ]
 
-    await bob.join(name, options)
+    await bob.room(name, options).ready
     const { connectionId } = getClient(bob).parts.identity
     expect(
       getLinks(getFeatureHost(ada, 'test')).openCircuit(
@@ -314,7 +316,7 @@ it.each([{}, { password }])(
       ),
     ).toBeDefined()
 
-    const room = await ada.join(name, options)
+    const room = await ada.room(name, options).ready
     await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([bob.id])
   },
 )

@@ -3,7 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
 import { newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -21,7 +21,7 @@ it('sends its card with the join, and repeats it if no member answers', async ()
   const name = newRoom()
   const member = await NodeMember.join(edge.url, name)
   await member.next('roster')
-  await (await openClient(edge.url)).join(name)
+  await (await openClient(edge.url)).room(name).ready
 
   const { hello } = await member.next('member')
   expect(t.decode(LINK_FRAME, hello)).toMatchObject({ kind: 'card', wants: 'both' })
@@ -31,7 +31,7 @@ it('sends its card with the join, and repeats it if no member answers', async ()
 describe('a failure of cryptography', () => {
   const BROKEN = new Error('WebCrypto is broken')
   const COUNTED = { last: String(BROKEN) }
-  const failuresOf = (waypost: Waypost) => getClient(waypost).parts.failures.counts ?? {}
+  const failuresOf = (waypost: ReadyWaypost) => getClient(waypost).parts.failures.counts ?? {}
 
   afterEach(() => vi.restoreAllMocks())
 
@@ -39,17 +39,17 @@ describe('a failure of cryptography', () => {
     const ada = await openClient(edge.url)
     vi.spyOn(getClient(ada).parts.suite.kem, 'keyPair').mockRejectedValueOnce(BROKEN)
 
-    await expect(ada.join(newRoom())).rejects.toThrow(BROKEN)
-    await ada.join(newRoom())
+    await expect(ada.room(newRoom()).ready).rejects.toThrow(BROKEN)
+    await ada.room(newRoom()).ready
   })
 
   it('is counted if it affects a pair key, which is then made again', async () => {
     const name = newRoom()
     const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
-    const room = await ada.join(name)
+    const room = await ada.room(name).ready
     vi.spyOn(getClient(ada).parts.suite.kem, 'encapsulate').mockRejectedValueOnce(BROKEN)
 
-    await bob.join(name)
+    await bob.room(name).ready
     await room.channel('chat').send('Hello', { to: bob.id })
 
     expect(failuresOf(ada)).toMatchObject({ encrypting: COUNTED })

@@ -3,11 +3,11 @@
 import { expect, expectTypeOf, it } from 'vitest'
 import type {
   MessageInfo,
+  ReadyRoom,
+  ReadyWaypost,
   Receipt,
-  Room,
   RoomPeer,
   To,
-  Waypost,
   WaypostError,
 } from '../../../client/index.ts'
 
@@ -21,8 +21,8 @@ interface Person {
 }
 
 /** This function is only type-checked and never runs. */
-async function useTypes(waypost: Waypost): Promise<void> {
-  const room = await waypost.join<Person>('lobby', { presence: { name: 'Ada' } })
+async function useTypes(waypost: ReadyWaypost): Promise<void> {
+  const room = await waypost.room<Person>('lobby', { presence: { name: 'Ada' } }).ready
   room.updatePresence({ cursor: { x: 1, y: 1 } })
   expectTypeOf(room.updatePresence).parameter(0).toEqualTypeOf<Partial<Person>>()
   expectTypeOf(room.on)
@@ -82,14 +82,18 @@ async function useTypes(waypost: Waypost): Promise<void> {
   await mail.send('hello', { to: 'bciq' })
   expectTypeOf(mail.send).parameter(1).not.toBeNullable()
 
-  const untyped: Room = await waypost.join('any')
+  const untyped: ReadyRoom = await waypost.room('any').ready
   untyped.updatePresence({ anything: new Map() })
-  await using short = await waypost.join('short')
+  await using short = await waypost.room('short').ready
   short.name.at(0)
 }
 
 /** This function is only type-checked and never runs. */
-async function useRecipients(waypost: Waypost, room: Room, oneOrMany: To | To[]): Promise<void> {
+async function useRecipients(
+  waypost: ReadyWaypost,
+  room: ReadyRoom,
+  oneOrMany: To | To[],
+): Promise<void> {
   const chat = room.channel<string>('chat')
   const mail = waypost.channel<string>('mail')
   const users = [{ userId: 'bob' }, { userId: 'cy' }]

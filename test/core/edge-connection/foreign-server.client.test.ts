@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
-import type { JoinOptions } from '../../../client/index.ts'
+import type { RoomOptions } from '../../../client/index.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
@@ -85,9 +85,9 @@ function withoutRooms(
   }, onUpgrade)
 }
 
-async function joinErrorAt(url: string, options: JoinOptions<object> = {}): Promise<unknown> {
+async function joinErrorAt(url: string, options: RoomOptions<object> = {}): Promise<unknown> {
   const waypost = await openClient(url)
-  return waypost.join('lobby', options).catch((error: unknown) => error)
+  return waypost.room('lobby', options).ready.catch((error: unknown) => error)
 }
 
 describe('join', () => {
@@ -131,7 +131,7 @@ describe('join', () => {
   it('rejects as edge-unreachable after its timeout if the edge has no rooms', async () => {
     const waypost = await openClient(await withoutRooms())
     const beganMs = performance.now()
-    expect(await codeOf(waypost.join('lobby', { timeoutMs: 300 }))).toBe('edge-unreachable')
+    expect(await codeOf(waypost.room('lobby', { timeoutMs: 300 }).ready)).toBe('edge-unreachable')
     expect(performance.now() - beganMs).toBeLessThan(2_000)
     expect(reportOf(waypost).rooms).toEqual([])
   })
@@ -160,7 +160,7 @@ describe('join', () => {
       })
 
       const waypost = await openClient(url)
-      const error = await waypost.join('lobby').catch((each: unknown) => each)
+      const error = await waypost.room('lobby').ready.catch((each: unknown) => each)
       expect(error).toMatchObject({
         code: 'not-allowed',
         message: expect.stringContaining('pass-'),
@@ -174,8 +174,8 @@ describe('join', () => {
   it('can be aborted without aborting other calls for the same room', async () => {
     const waypost = await openClient(await withoutRooms())
     const abort = new AbortController()
-    const aborted = codeOf(waypost.join('lobby', { timeoutMs: 1_000, signal: abort.signal }))
-    const waiting = codeOf(waypost.join('lobby', { timeoutMs: 1_500 }))
+    const aborted = codeOf(waypost.room('lobby', { timeoutMs: 1_000, signal: abort.signal }).ready)
+    const waiting = codeOf(waypost.room('lobby', { timeoutMs: 1_500 }).ready)
     abort.abort()
     expect(await aborted).toBe('aborted')
     expect(reportOf(waypost).rooms.length).toBe(1)
@@ -185,7 +185,7 @@ describe('join', () => {
   it('leaves the room when all pending join() calls for it are aborted', async () => {
     const waypost = await openClient(await withoutRooms())
     const aborts = [new AbortController(), new AbortController()]
-    const waiting = aborts.map(({ signal }) => codeOf(waypost.join('lobby', { signal })))
+    const waiting = aborts.map(({ signal }) => codeOf(waypost.room('lobby', { signal }).ready))
 
     for (const abort of aborts) {
       abort.abort()
@@ -197,9 +197,9 @@ describe('join', () => {
 
   it('rejects as closed when the client closes', async () => {
     const waypost = await openClient(await withoutRooms())
-    const joining = codeOf(waypost.join('lobby'))
+    const joining = codeOf(waypost.room('lobby').ready)
     await waypost.close()
     expect(await joining).toBe('closed')
-    expect(await codeOf(waypost.join('lobby'))).toBe('closed')
+    expect(await codeOf(waypost.room('lobby').ready)).toBe('closed')
   })
 })

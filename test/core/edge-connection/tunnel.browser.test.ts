@@ -32,7 +32,7 @@ afterAll(async () => {
 async function openInsideAndOutside() {
   const name = newRoom()
   const [inside, outside] = [await openClient(proxy.url), await openClient(edge.url)]
-  const rooms = await Promise.all([inside.join(name), outside.join(name)])
+  const rooms = await Promise.all([inside.room(name).ready, outside.room(name).ready])
   await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([1, 1])
 
   return { name, inside, outside, rooms }
@@ -88,13 +88,13 @@ it('the tunnel carries large messages in both directions, and loses none if the 
 
 it('a room’s refusal reaches the application through the tunnel', async () => {
   const { name } = await openInsideAndOutside()
-  expect(await codeOf((await openClient(proxy.url)).join(name))).toBe('room-full')
+  expect(await codeOf((await openClient(proxy.url)).room(name).ready)).toBe('room-full')
 })
 
 it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when it navigates away', async () => {
   const names = Array.from({ length: 8 }, () => newRoom())
   const outside = await openClient(edge.url)
-  const rooms = await Promise.all(names.map((name) => outside.join(name)))
+  const rooms = await Promise.all(names.map((name) => outside.room(name).ready))
   for (const room of rooms) {
     room.channel('chat').on('message', () => {})
   }
@@ -102,7 +102,7 @@ it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when i
   const alice = await PageClient.open(browser)
   await alice.joins(proxy.url, newRoom(), { relayOnly: true })
   const states = await alice.page.evaluate(async (names) => {
-    const joined = await Promise.all(names.map((name) => tab.waypost.join(name)))
+    const joined = await Promise.all(names.map((name) => tab.waypost.room(name).ready))
     await Promise.all(joined.map((room) => room.channel('chat').send('hello')))
     return joined.map(({ state }) => state)
   }, names)
@@ -147,16 +147,16 @@ it('the client leaves a working tunnel once WebSockets get through, without a lo
 it('the client uses the tunnel instead of failing over to another edge if the proxy never answers WebSocket upgrades', async () => {
   proxy.upgrades = 'ignores'
   const waypost = await openClient([proxy.url, edge.url])
-  await waypost.join(newRoom())
+  await waypost.room(newRoom()).ready
   expect(waypost.status()).toMatchObject({ edge: `${proxy.url}/`, transport: 'http' })
 })
 
 it('a restart of the edge does not make the client switch to the tunnel', async () => {
   const waypost = await openClient(edge.url)
-  const room = await waypost.join(newRoom())
+  const room = await waypost.room(newRoom()).ready
   await edge.kill()
   await expect.poll(() => room.state).toBe('reconnecting')
-  expect(await codeOf(waypost.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+  expect(await codeOf(waypost.room(newRoom(), { timeoutMs: 1_000 }).ready)).toBe('edge-unreachable')
   await edge.up()
   await expect.poll(() => room.state).toBe('connected')
   expect(waypost.status().transport).toBe('websocket')

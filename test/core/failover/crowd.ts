@@ -2,7 +2,7 @@
 // keep sending messages to their rooms and count the messages that they receive.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type EdgeVars, LocalEdge } from '../../support/local-edge.ts'
 import { connect } from '../../support/relay-client.ts'
@@ -14,8 +14,8 @@ const ARRIVAL_MAX_MS = 30_000
 const WAIT_MAX_MS = 150_000
 
 interface Member {
-  readonly waypost: Waypost
-  readonly room: Room
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom
   readonly others: number
   readonly received: number[]
 }
@@ -52,7 +52,7 @@ export class Crowd {
 
   async #join(name: string, others: number): Promise<void> {
     const waypost = await connect([this.first.url, this.second.url])
-    const room = await waypost.join(name, { timeoutMs: WAIT_MAX_MS })
+    const room = await waypost.room(name, { timeoutMs: WAIT_MAX_MS }).ready
     const received: number[] = []
     room.channel<number>('chat').on('message', (number) => void received.push(number))
     room.on('leave', () => void this.#leaves++)

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
-import type { Channel, HandleState, Waypost } from '../../../client/index.ts'
+import type { Channel, HandleState, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
@@ -34,13 +34,13 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }))
 const both = () => [first.url, second.url]
 const as = (identity: string) => ({ identity, directory })
 
-const edgesOf = (waypost: Waypost) =>
+const edgesOf = (waypost: ReadyWaypost) =>
   (reportOf(waypost).edges ?? []).map(({ state, inUse }) => (inUse ? `${state}, in use` : state))
 
-const uses = (waypost: Waypost, edge: LocalEdge, timeout = 20_000) =>
+const uses = (waypost: ReadyWaypost, edge: LocalEdge, timeout = 20_000) =>
   expect.poll(() => waypost.status().edge, { timeout }).toBe(`${edge.url}/`)
 
-const isOpen = (waypost: Waypost) =>
+const isOpen = (waypost: ReadyWaypost) =>
   expect.poll(() => reportOf(waypost).mail?.state, { timeout: 20_000 }).toBe('open')
 
 /** Returns an array that collects the channel's messages as they arrive. */
@@ -62,7 +62,7 @@ describe('two edges', () => {
     const room = newRoom()
     const other = await openClient([second.url])
     expect(reportOf(other).edges).toBe(undefined)
-    const [one] = await Promise.all([there.join(room), other.join(room)])
+    const [one] = await Promise.all([there.room(room).ready, other.room(room).ready])
     await expect.poll(() => one.peers[0]?.id).toBe(other.id)
   })
 
@@ -70,7 +70,7 @@ describe('two edges', () => {
     const gone = async () => `http://127.0.0.1:${await freePort()}`
     const edges = [await gone(), await gone()]
     const lost = await openClient(edges)
-    expect(await codeOf(lost.join(newRoom(), { timeoutMs: 1_500 }))).toBe('edge-unreachable')
+    expect(await codeOf(lost.room(newRoom(), { timeoutMs: 1_500 }).ready)).toBe('edge-unreachable')
     await expect(openClient([])).rejects.toThrow(TypeError)
     await expect(openClient([first.url, first.url])).rejects.toThrow(RangeError)
     await expect(openClient([first.url, 'ftp://other'])).rejects.toThrow(TypeError)
@@ -81,7 +81,7 @@ describe('two edges', () => {
   }, async () => {
     const [alice, bob] = await Promise.all([openClient(both()), openClient(both())])
     const name = newRoom()
-    const [room, bobs] = await Promise.all([alice.join(name), bob.join(name)])
+    const [room, bobs] = await Promise.all([alice.room(name).ready, bob.room(name).ready])
     await expect.poll(() => [room.peers.length, bobs.peers.length]).toEqual([1, 1])
     const states: HandleState[] = []
     const left: string[] = []
@@ -177,14 +177,18 @@ describe('discovered edges', () => {
         { url: `${second.url}/`, state: 'healthy', inUse: true, discovered: true },
       ])
 
-    await again.join(newRoom())
+    await again.room(newRoom()).ready
     await again.close()
     const hidden = await openClient(first.url, { ...as('alice'), relayOnly: true })
-    expect(await codeOf(hidden.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+    expect(await codeOf(hidden.room(newRoom(), { timeoutMs: 1_000 }).ready)).toBe(
+      'edge-unreachable',
+    )
     expect(reportOf(hidden).edges).toBe(undefined)
     await hidden.close()
     const stranger = await openClient(first.url)
-    expect(await codeOf(stranger.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+    expect(await codeOf(stranger.room(newRoom(), { timeoutMs: 1_000 }).ready)).toBe(
+      'edge-unreachable',
+    )
     await first.up()
   })
 })

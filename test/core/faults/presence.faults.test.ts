@@ -2,22 +2,22 @@
 // all other peers stay.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { newRoom, openClient } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 interface Member {
-  readonly waypost: Waypost
-  readonly room: Room
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom
   /** Ids of the peers that have left the room. */
   readonly left: string[]
 }
 
 async function join(url: string, name: string): Promise<Member> {
   const waypost = await openClient(url)
-  const room = await waypost.join(name, { presence: { name: 'Ada' } })
+  const room = await waypost.room(name, { presence: { name: 'Ada' } }).ready
   const left: string[] = []
   room.on('leave', ({ id }) => left.push(id))
 

@@ -10,8 +10,8 @@ async function meet(bobsOptions?: TabOptions) {
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open(bobsOptions)
 
-  const room = await ada.run((waypost) => waypost.join('lobby'))
-  await bob.run((waypost) => waypost.join('lobby'))
+  const room = await ada.run((waypost) => waypost.room('lobby').ready)
+  await bob.run((waypost) => waypost.room('lobby').ready)
   await team.until(() => room.peers.length === 1)
 
   async function greet(feature: string, wantsAbsenceNotice: boolean): Promise<boolean> {

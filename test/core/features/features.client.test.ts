@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { getApplicationRoom } from '../../../client/core/host/room-access.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -19,7 +19,10 @@ afterAll(() => edge.stop())
 
 describe('a feature', () => {
   it('receives only the messages that are addressed to it by name', async () => {
-    const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [Waypost, Waypost]
+    const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [
+      ReadyWaypost,
+      ReadyWaypost,
+    ]
     const { peers, report } = getFeatureHost(bob, 'echo')
     peers.onMessage((from, bytes) => void peers.send(from, bytes).catch(report.failure('echoing')))
     const [echo, other] = [getFeatureHost(alice, 'echo'), getFeatureHost(alice, 'other')]
@@ -44,11 +47,14 @@ describe('a feature', () => {
   it('learns nothing about a later room through a closed one of the same name', async () => {
     const [alice, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const name = newRoom()
-    const closed = await alice.join(name)
+    const closed = await alice.room(name).ready
     await closed.close()
 
     const options = { password: 'only for the later room' }
-    const [later] = await Promise.all([alice.join(name, options), bob.join(name, options)])
+    const [later] = await Promise.all([
+      alice.room(name, options).ready,
+      bob.room(name, options).ready,
+    ])
     const laterAccess = getApplicationRoom(later, 'test')
     await expect.poll(() => laterAccess.members).toHaveLength(1)
     const member = laterAccess.members[0] as Endpoint

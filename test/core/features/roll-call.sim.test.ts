@@ -12,12 +12,12 @@ it('names the member who does not answer, until the room closes', async () => {
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open()
 
-  const room = await ada.run((waypost) => waypost.join('lobby'))
+  const room = await ada.run((waypost) => waypost.room('lobby').ready)
   const rollCall = await ada.run(() => openRollCall(room))
   const findAbsent = () => rollCall.findAbsent()
   expect(rollCall.state).toBe('connected')
 
-  const bobsRoom = await bob.run((waypost) => waypost.join('lobby'))
+  const bobsRoom = await bob.run((waypost) => waypost.room('lobby').ready)
   await team.until(() => room.peers.length === 1)
   expect(await ada.run(findAbsent)).toMatchObject([{ id: bobsRoom.self.id }])
 
@@ -53,7 +53,7 @@ it('shares one instance between two handles, and keeps it until the last one clo
 
   const secondAskedBy: string[] = []
   await bob.tab.run(async (waypost) => {
-    const second = await team.sdk.openRollCall(await waypost.join('lobby'))
+    const second = await team.sdk.openRollCall(await waypost.room('lobby').ready)
     second.on('asked', (by) => secondAskedBy.push(by))
   })
 
@@ -69,15 +69,15 @@ it('refuses a peer that shares another room with us, until it joins this one', a
   const team = await startTeam()
   const ada = await joinLobby(team, 'ada')
   const eve = await team.device('eve').open()
-  const hall = await ada.tab.run((waypost) => waypost.join('hall'))
-  await eve.run((waypost) => waypost.join('hall'))
+  const hall = await ada.tab.run((waypost) => waypost.room('hall').ready)
+  await eve.run((waypost) => waypost.room('hall').ready)
   await team.until(() => hall.peers.length === 1)
 
   await forgeAsk(team, eve, ada.id)
   expect(ada.askedBy).toEqual([])
   expect(await dropsOf(ada.tab)).toMatchObject({ 'not-a-member': 1 })
 
-  await eve.run((waypost) => waypost.join('lobby'))
+  await eve.run((waypost) => waypost.room('lobby').ready)
   await team.until(() => ada.room.peers.length === 1)
   await forgeAsk(team, eve, ada.id)
   expect(ada.askedBy).toEqual([eve.waypost.id])
@@ -99,7 +99,7 @@ it('refuses a member who may not send in this room', async () => {
 /** Opens the roll call in a new tab, and gives the other members time to see it join. */
 async function joinLobby(team: Team, user: string, options?: TabOptions) {
   const tab = await team.device(user).open(options)
-  const room = await tab.run((waypost) => waypost.join('lobby'))
+  const room = await tab.run((waypost) => waypost.room('lobby').ready)
   const rollCall = await tab.run(() => team.sdk.openRollCall(room))
 
   const askedBy: string[] = []

@@ -141,7 +141,7 @@ describe('an identity', () => {
         const { waypost } = globalThis as unknown as {
           waypost: import('../../../client/index.ts').Waypost
         }
-        return (await waypost.join('identities')).peers.map(({ id }) => id)
+        return (await waypost.room('identities').ready).peers.map(({ id }) => id)
       })
 
     await meets(alice)

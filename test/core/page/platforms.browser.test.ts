@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import type { Room } from '../../../client/index.ts'
+import type { ReadyRoom } from '../../../client/index.ts'
 import { root } from '../../../scripts/paths.ts'
 import { onPlainHttp, TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
@@ -13,7 +13,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 
 declare global {
   var violations: string[]
-  var joinedRoom: Room
+  var joinedRoom: ReadyRoom
 }
 
 let edge: LocalEdge
@@ -38,8 +38,8 @@ afterAll(async () => {
 const transfersFile = (page: Page, identity?: string) =>
   page.evaluate(
     async ([url, name, identity]) => {
-      const ada = await (await sdk.connect(url, identity ? { identity } : {})).join(name)
-      const bob = await (await sdk.connect(url)).join(name)
+      const ada = await (await sdk.connect(url, identity ? { identity } : {})).room(name).ready
+      const bob = await (await sdk.connect(url)).room(name).ready
       const received = new Promise<File>((resolve) =>
         ada.channel('files').on('file', (offer) => resolve(offer.accept())),
       )
@@ -123,7 +123,7 @@ it('a page that enters the back/forward cache leaves its room at once, and rejoi
   for (const page of [ada, bob]) {
     await page.evaluate(
       async ([url, name]) => {
-        globalThis.joinedRoom = await (await sdk.connect(url, { relayOnly: true })).join(name)
+        globalThis.joinedRoom = await (await sdk.connect(url, { relayOnly: true })).room(name).ready
       },
       [edge.url, name] as const,
     )

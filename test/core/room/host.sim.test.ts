@@ -8,8 +8,8 @@ async function startGame() {
   const team = await startTeam()
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open()
-  const adas = await ada.run((waypost) => waypost.join('game', { presence: { name: 'Ada' } }))
-  const bobs = await bob.run((waypost) => waypost.join('game'))
+  const adas = await ada.run((waypost) => waypost.room('game', { presence: { name: 'Ada' } }).ready)
+  const bobs = await bob.run((waypost) => waypost.room('game').ready)
 
   return { team, ada, bob, adas, bobs }
 }
@@ -181,7 +181,7 @@ async function startDirectGame() {
   const team = await startTeam()
   const seat = async (userId: string) => {
     const tab = await team.device(userId).open({ relayOnly: false })
-    return { tab, room: await tab.run((waypost) => waypost.join('game')) }
+    return { tab, room: await tab.run((waypost) => waypost.room('game').ready) }
   }
 
   const players = [
@@ -295,7 +295,7 @@ it.each([0, 5 * SECOND])('leaves if the signal of `join` aborts after %i ms', as
   const code = await cy.run((waypost) => {
     const leaving = new AbortController()
     cy.start(() => leaving.abort(), delayMs)
-    return errorCode(waypost.join('game', { signal: leaving.signal }))
+    return errorCode(waypost.room('game', { signal: leaving.signal }).ready)
   })
   await team.advance(10 * SECOND)
 
@@ -308,7 +308,7 @@ it('says what to do about a room that is not allowed, and about a failed schema'
   const cy = await team.device('cy').open({ access: { rooms: ['lobby'] } })
   const schema = { '~standard': { validate: () => ({ issues: ['never valid'] }) } }
 
-  await expect(cy.run((waypost) => waypost.join('table/'.repeat(10)))).rejects.toMatchObject({
+  await expect(cy.run((waypost) => waypost.room('table/'.repeat(10)).ready)).rejects.toMatchObject({
     message: expect.stringContaining("may not join 'table/table/"),
     hint: 'Add it to `rooms` in your login handler or token',
   })

@@ -15,8 +15,8 @@ it.each([2, 12])('ignores a presence that is too large, among %i members', async
   const team = await startTeam()
   const enter = async (user: string) => {
     const tab = await team.device(user).open()
-    const room = await tab.run((waypost) =>
-      waypost.join<Status>('lobby', { presence: { note: '' } }),
+    const room = await tab.run(
+      (waypost) => waypost.room<Status>('lobby', { presence: { note: '' } }).ready,
     )
     return { tab, room }
   }

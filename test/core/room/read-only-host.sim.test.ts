@@ -16,7 +16,7 @@ async function startGame() {
       expiresAt: new Date(team.world.nowMs + 60 * SECOND),
     })
     const tab = await team.device(userId).open({ token: () => team.token(getAccess()) })
-    const room = await tab.run((waypost) => waypost.join('game'))
+    const room = await tab.run((waypost) => waypost.room('game').ready)
 
     const hosts = [room.host]
     room.on('host', (host) => hosts.push(host))

@@ -3,7 +3,7 @@
 // test/sim/clients/crowded-room.ts measures those.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
@@ -79,8 +79,8 @@ async function waitUntil(what: string, isDone: () => boolean): Promise<void> {
 }
 
 interface RealMember {
-  readonly waypost: Waypost
-  readonly room: Room<{ name: string; x: number }>
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom<{ name: string; x: number }>
 }
 
 class RealRoom {
@@ -91,7 +91,7 @@ class RealRoom {
   async join(url: string): Promise<void> {
     const waypost = await connect(url, { relayOnly: true })
     const presence = { name: `c${this.members.length}`, x: 0 }
-    const room = await waypost.join('hall', { presence })
+    const room = await waypost.room('hall', { presence }).ready
     this.members.push({ waypost, room })
 
     room.on('missed', () => this.missedEvents++)

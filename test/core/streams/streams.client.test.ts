@@ -1,7 +1,7 @@
 // Tests channel streams between Node clients, through the relay. They must behave like Web Streams.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { ByteStream, Room, Waypost } from '../../../client/index.ts'
+import type { ByteStream, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
@@ -17,13 +17,13 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 interface Member {
-  readonly waypost: Waypost
-  readonly room: Room
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom
 }
 
 async function pair(): Promise<{ alice: Member; bob: Member }> {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const [alice, bob] = clients.map((waypost, i) => ({ waypost, room: rooms[i] as Room }))
+  const [alice, bob] = clients.map((waypost, i) => ({ waypost, room: rooms[i] as ReadyRoom }))
   return { alice: alice as Member, bob: bob as Member }
 }
 

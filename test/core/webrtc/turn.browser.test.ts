@@ -2,10 +2,10 @@
 // edge's credentials expire during the test. Some tests do not need coturn.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import type { ConnectOptions } from '../../../client/index.ts'
 import { coturnServer } from '../../../workers/core/turn/coturn.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
+import type { ConnectOptions } from '../../support/connect.ts'
 import { type EdgeVars, freePort, LocalEdge } from '../../support/local-edge.ts'
 import { areLinked, PageClient } from '../../support/page-client.ts'
 import { needs } from '../../support/requirements.ts'

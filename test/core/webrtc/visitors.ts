@@ -5,14 +5,14 @@
 // others only leave the room, so that their end of the connection stays open.
 
 import type { Page } from 'playwright-core'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import type { LongRun } from '../../support/long-run.ts'
 
 declare global {
-  var meeting: { readonly waypost: Waypost; readonly room: Room }
+  var meeting: { readonly waypost: ReadyWaypost; readonly room: ReadyRoom }
   var connectionCounts: { created: number; open: number }
 }
 
@@ -72,7 +72,7 @@ async function visit(host: Page, visitors: Page, edge: string, closes: 'room' | 
 function join(page: Page, edge: string): Promise<string> {
   return page.evaluate(async (edge) => {
     const waypost = await sdk.connect(edge)
-    globalThis.meeting = { waypost, room: await waypost.join('reception') }
+    globalThis.meeting = { waypost, room: await waypost.room('reception').ready }
     return waypost.id
   }, edge)
 }

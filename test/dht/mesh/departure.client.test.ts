@@ -2,9 +2,9 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openDht } from '../../../client/dht/index.ts'
-import { connect } from '../../../client/node/index.ts'
 import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
+import { connect } from '../../support/node-client.ts'
 import { reportOf } from '../../support/report.ts'
 
 const FAILURES_MAX = 100

@@ -25,7 +25,7 @@ describe.each([{ sharesRoom: true }, { sharesRoom: false }])('%o', ({ sharesRoom
     for (const tab of [ada, di]) {
       await listen(tab)
       if (sharesRoom) {
-        await tab.run((waypost) => waypost.join('lobby'))
+        await tab.run((waypost) => waypost.room('lobby').ready)
       }
     }
 

@@ -37,7 +37,7 @@ describe('mail and links', () => {
 
   async function meet(one: Pick<MailPeer, 'waypost'>, other: Pick<MailPeer, 'waypost'>) {
     const name = newRoom()
-    const [room] = await Promise.all([one.waypost.join(name), other.waypost.join(name)])
+    const [room] = await Promise.all([one.waypost.room(name).ready, other.waypost.room(name).ready])
     await expect.poll(() => room.peers.length).toBe(1)
   }
 

@@ -3,7 +3,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import type { Channel, Receipt, Via, Waypost } from '../../../client/index.ts'
+import type { Channel, ReadyWaypost, Receipt, Via } from '../../../client/index.ts'
 import { goesOffline, TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import type { Report } from '../../support/report.ts'
@@ -11,7 +11,7 @@ import type { Report } from '../../support/report.ts'
 declare global {
   /** The state of a page between steps. */
   var mailed: {
-    readonly waypost: Waypost
+    readonly waypost: ReadyWaypost
     readonly mail: Channel
     /** Each received message, and the route by which it arrived. */
     readonly heard: (readonly [unknown, Via])[]
@@ -44,7 +44,7 @@ function arrives(page: Page, room = ''): Promise<string> {
       })
 
       if (room !== '') {
-        await waypost.join(room)
+        await waypost.room(room).ready
       }
 
       return waypost.id

@@ -11,8 +11,8 @@ async function meet(bobsOptions?: TabOptions) {
   const received: unknown[] = []
   await bob.run((waypost) => waypost.channel('mail').on('message', (each) => received.push(each)))
 
-  const room = await ada.tab.run((waypost) => waypost.join('lobby'))
-  await bob.run((waypost) => waypost.join('lobby'))
+  const room = await ada.tab.run((waypost) => waypost.room('lobby').ready)
+  await bob.run((waypost) => waypost.room('lobby').ready)
   await team.until(() => room.peers.length === 1)
   await team.advance(5 * SECOND)
 

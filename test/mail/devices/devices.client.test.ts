@@ -51,7 +51,7 @@ async function addDevice(device: string): Promise<MailPeer> {
 
 async function link(one: MailPeer, other: MailPeer) {
   const name = newRoom()
-  const [room] = await Promise.all([one.waypost.join(name), other.waypost.join(name)])
+  const [room] = await Promise.all([one.waypost.room(name).ready, other.waypost.room(name).ready])
   await expect.poll(() => room.peers.length).toBe(1)
 
   return room

@@ -3,7 +3,13 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getFeatureHost } from '../../../client/core/index.ts'
-import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../../client/index.ts'
+import type {
+  Contact,
+  MailReceipt,
+  MessageInfo,
+  ReadyRoom,
+  ReadyWaypost,
+} from '../../../client/index.ts'
 import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
 import { openWithSealingKey } from '../../../client/mail/next-login.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
@@ -50,12 +56,12 @@ async function open(userId: string, device = 1, url = edge.url) {
   return tab
 }
 
-async function meet(...tabs: { readonly waypost: Waypost }[]) {
+async function meet(...tabs: { readonly waypost: ReadyWaypost }[]) {
   const name = newRoom()
-  const rooms: Room[] = []
+  const rooms: ReadyRoom[] = []
 
   for (const { waypost } of tabs) {
-    rooms.push(await waypost.join(name))
+    rooms.push(await waypost.room(name).ready)
   }
 
   for (const room of rooms) {

@@ -6,7 +6,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { connect } from '../../support/relay-client.ts'
@@ -40,8 +40,8 @@ const RETURN_MS_MAX = 150_000
 const REST_MS_MAX = 90_000
 
 interface Person {
-  readonly waypost: Waypost
-  readonly room: Room
+  readonly waypost: ReadyWaypost
+  readonly room: ReadyRoom
   /** How often each message arrived, keyed by its sender and number. */
   readonly heard: Map<string, number>
   /** The time of the first acknowledged message after a kill. */
@@ -292,7 +292,7 @@ async function arrive(
       })
 
       const name = `room ${Math.floor((from + i) / PER_ROOM)}`
-      const room = await waypost.join(name, { timeoutMs: 300_000 })
+      const room = await waypost.room(name, { timeoutMs: 300_000 }).ready
       return { waypost, room, heard, talksAtMs: 0 }
     })
 

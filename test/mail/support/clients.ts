@@ -2,14 +2,14 @@
 // client is closed when its test ends.
 
 import { expect } from 'vitest'
-import type { Channel, MailReceipt, Via, Waypost } from '../../../client/index.ts'
+import type { Channel, MailReceipt, ReadyWaypost, Via } from '../../../client/index.ts'
 import { openClient } from '../../support/clients.ts'
 import type { NodeOptions } from '../../support/relay-client.ts'
 import { reportOf } from '../../support/report.ts'
 
 export interface MailPeer {
   readonly id: string
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly mail: Channel
   readonly received: { message: unknown; from: string; id: string; via: Via }[]
   readonly receipts: MailReceipt[]

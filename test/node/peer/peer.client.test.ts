@@ -37,7 +37,7 @@ it('links to topic subscribers, resumes an accepted hosting request after being 
   const args = [edge.url, ...tasks, '--directory', directory, '--gateway', router.gateway]
   await using first = new PeerProcess(args)
   const id = await first.prints(/ id (\w+)/)
-  const members = await admin.join(room)
+  const members = await admin.room(room).ready
   await expect.poll(() => members.peers.length, { timeout: 60_000 }).toBe(1)
   const invitation = await (await openDocument(admin, 'notes')).members.invite('read')
   expect(await admin.channel('keep').request({ document: invitation }, { to: id })).toBe('accepted')
@@ -48,7 +48,7 @@ it('links to topic subscribers, resumes an accepted hosting request after being 
   await second.prints(/document #waypost=[\w-]{43}: active/)
   await second.prints(/public port 4000 by pcp/)
   const subscriber = await openNode(edge.url)
-  await openTopic(subscriber, 'news')
+  await openTopic(subscriber, 'news').ready
   await expect.poll(() => transportsOf(subscriber).length, { timeout: 60_000 }).toBe(1)
   expect(await second.stop()).toBe(0)
   expect(second.output).toMatch(/stopped\nended by itself\n$/)
@@ -68,7 +68,7 @@ it('serves content after its owner has left, respects its disk limit, and accept
   await using peer = await startPeer(edge.url, options)
   const stateOf = (cid: string) => peer.tasks.find(({ name }) => name === cid)
   const ask = async (from: typeof owner, request: KeepRequest) => {
-    const { peers } = await from.join(room).then(async (joined) => {
+    const { peers } = await from.room(room).ready.then(async (joined) => {
       await expect.poll(() => joined.peers.map(({ id }) => id)).toContain(peer.waypost.id)
       return joined
     })
@@ -136,7 +136,7 @@ it.each([
     const outcomes: string[] = []
 
     for (const each of [alice, bob]) {
-      await each.join(room)
+      await each.room(room).ready
       await expect
         .poll(() => nodeStatus(peer.waypost).connections.map(({ peer }) => peer))
         .toContain(each.id)

@@ -9,12 +9,13 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import { connect, nodeStatus } from '../../../client/node.ts'
+import { nodeStatus } from '../../../client/node.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { LEASE_SECONDS } from '../../../protocol/node/limits.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { installClock, jump } from '../../support/jumping-clock.ts'
 import type { LongRunResult } from '../../support/long-run.ts'
+import { connect } from '../../support/node-client.ts'
 import { TestRouter } from '../router.ts'
 import { PeerProcess, until } from './peer-process.ts'
 import type { Sample } from './probe.ts'
@@ -51,7 +52,7 @@ export async function soak({
   const owner = await connect(edge.url, { identity: 'owner', directory })
   const invitation = await (await openDocument(owner, 'notes')).members.invite('read')
   const cid = await (await openDht(owner)).put(randomBytes(2_000_000))
-  await owner.join('owner')
+  await owner.room('owner').ready
   await (await openDht(owner)).announce({ rooms: ['owner'] })
 
   const tasks = ['--topic', 'news', '--document', invitation, '--content', cid, '--relay']
@@ -113,7 +114,10 @@ export async function soak({
 async function visit(edge: string, directory: string, peer: string): Promise<void> {
   await using owner = await connect(edge, { identity: 'owner', directory })
   await using guest = await connect(edge, { tcp: false })
-  const [ours, theirs] = [await openTopic(owner, 'news'), await openTopic(guest, 'news')]
+  const [ours, theirs] = [
+    await openTopic(owner, 'news').ready,
+    await openTopic(guest, 'news').ready,
+  ]
   let onAddresses = 0
   theirs.on('message', () => void onAddresses++)
 

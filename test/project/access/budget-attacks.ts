@@ -164,7 +164,7 @@ export const ATTACKS = {
   },
   agreements: async (url) => {
     await using waypost = await openClient(url)
-    const room = await waypost.join(newRoom())
+    const room = await waypost.room(newRoom()).ready
     const code = await codeOf(
       openAgreement(room).then((agreement) => agreement.propose('key', 'value')),
     )

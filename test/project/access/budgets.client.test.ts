@@ -11,7 +11,7 @@ import { doctor } from '../../../cli/doctor/index.ts'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, text } from '../../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { newOwner } from '../../mail/support/participants.ts'
@@ -48,8 +48,10 @@ async function healthOf(edge: TestEdge, headers = {}) {
 }
 
 /** Joins repeatedly, because on a slow machine a call can time out before the edge has answered. */
-function joinErrorOf(waypost: Waypost, timeoutMs: number) {
-  return expect.poll(() => waypost.join('lobby', { timeoutMs }).catch((error: unknown) => error))
+function joinErrorOf(waypost: ReadyWaypost, timeoutMs: number) {
+  return expect.poll(() =>
+    waypost.room('lobby', { timeoutMs }).ready.catch((error: unknown) => error),
+  )
 }
 
 /** Repeats the attacks in turn, until the edge has refused all of them. */
@@ -327,7 +329,7 @@ it("reports the Free plan's limit on Worker requests as the cause of a failure",
   const waypost = await openClient(edge.url)
   await joinErrorOf(waypost, 3_000).toMatchObject({ code: 'quota' })
   await edge.setLimits({ workerRequests: 1_000 })
-  await waypost.join('lobby', { timeoutMs: 30_000 })
+  await waypost.room('lobby', { timeoutMs: 30_000 }).ready
 })
 
 it('lets an administrator read but not write while the Cloudflare limit on row writes is exhausted', async () => {

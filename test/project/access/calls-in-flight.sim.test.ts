@@ -22,7 +22,8 @@ let eve: Tab
 /** The rooms that Eve's next token allows. */
 let evesRooms: string[]
 
-const joinVault = (tab: Tab) => tab.run((waypost) => waypost.join('vault', { password: 'secret' }))
+const joinVault = (tab: Tab) =>
+  tab.run((waypost) => waypost.room('vault', { password: 'secret' }).ready)
 const signOut = () => eve.run(() => team.sdk.identities.forget('eve'))
 const neverAnswer = () => new Promise(() => {})
 
@@ -100,7 +101,7 @@ it.each(['room', 'client'])(
 )
 
 it("rejects a topic's unconfirmed message with `closed`, and a later one with the failure", async () => {
-  const topic = await eve.run((waypost) => team.sdk.openTopic(waypost, 'vault'))
+  const topic = await eve.run((waypost) => team.sdk.openTopic(waypost, 'vault').ready)
   const send = () => topic.send('Hello', PATIENT)
 
   expect(await errorAfterOutage(send)).toMatchObject(CLOSED_BY_REFUSAL)

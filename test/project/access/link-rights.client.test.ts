@@ -6,7 +6,7 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/private/index.ts'
 import { newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -26,10 +26,10 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 it.each([
-  ['a room of the application', (waypost: Waypost, name: string) => waypost.join(name)],
+  ['a room of the application', (waypost: ReadyWaypost, name: string) => waypost.room(name).ready],
   [
     'a hidden room',
-    (waypost: Waypost, name: string) =>
+    (waypost: ReadyWaypost, name: string) =>
       meet(getFeatureHost(waypost, 'test'), `waypost/group/${name}`).wait(),
   ],
 ])(

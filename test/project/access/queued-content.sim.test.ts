@@ -4,7 +4,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { PeerLink } from '../../../client/core/link/peer-link.ts'
 import type { SecureCarriers } from '../../../client/core/link/secure-carriers.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
 import { fieldOf } from '../../support/released.ts'
@@ -18,8 +18,8 @@ const LARGE_SECRETS = Array<string>(4).fill(SECRET.repeat(40_000))
 
 const PATIENT = { timeoutMs: 10 * MINUTE }
 
-type Room = Awaited<ReturnType<Waypost['join']>>
-type Channels = Waypost | Room
+type Room = Awaited<ReturnType<ReadyWaypost['join']>>
+type Channels = ReadyWaypost | Room
 
 const encode = (text: string) => new TextEncoder().encode(text)
 const decode = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
@@ -43,7 +43,7 @@ let isStalled: boolean
 /** What that link has transmitted, before encryption. */
 let transmitted: string
 
-const join = (tab: Tab, name: string) => tab.run((waypost) => waypost.join(name))
+const join = (tab: Tab, name: string) => tab.run((waypost) => waypost.room(name).ready)
 
 beforeEach(async () => {
   team = await startTeam()

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { getUsers } from '../../../client/users/index.ts'
@@ -40,8 +40,12 @@ async function stealPhone() {
 it("closes all sockets of a removed device, and none of its owner's", async () => {
   const { token, phone, laptop, removePhone } = await stealPhone()
   const name = newRoom()
-  const openAll = (waypost: Waypost) =>
-    Promise.all([waypost.join(name), openTopic(waypost, name), openDocument(waypost, 'notes')])
+  const openAll = (waypost: ReadyWaypost) =>
+    Promise.all([
+      waypost.room(name).ready,
+      openTopic(waypost, name).ready,
+      openDocument(waypost, 'notes'),
+    ])
   const [hostile, honest] = [await openAll(phone), await openAll(laptop)]
   await expect
     .poll(() => [...hostile, ...honest].map(({ state }) => state))

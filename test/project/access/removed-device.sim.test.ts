@@ -1,7 +1,7 @@
 // Tests a thief who has a user's phone and one token, and whose client ignores its removal.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import { SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'
@@ -47,7 +47,7 @@ async function removePhone() {
   await laptop.run((waypost) => team.sdk.removeDevice(waypost, id))
 }
 
-const join = (tab: Tab, name = 'hall') => tab.run((waypost) => waypost.join(name))
+const join = (tab: Tab, name = 'hall') => tab.run((waypost) => waypost.room(name).ready)
 
 const directLinks = ({ waypost }: Tab) =>
   waypost.status().links.filter(({ via }) => via === 'direct').length
@@ -115,7 +115,7 @@ it('closes a socket that a Worker with an outdated cache has admitted', async ()
   // Another isolate handles the removal.
   const shard = directoryShard(team.edge.env as unknown as ServiceEnv, 'default', 'ada')
   team.edge.realm.run(() => void shard.revokeTokens('ada', 2 ** 50, { isKeyExposed: true }))
-  thief.start((waypost) => waypost.join('hall').catch(() => {}))
+  thief.start((waypost) => waypost.room('hall').ready.catch(() => {}))
 
   let presentMs = 0
   for (let passedMs = 0; passedMs < 15 * SECOND; passedMs += 100) {
@@ -133,10 +133,10 @@ it('closes every socket of a thief who has opened as many as it can', async () =
     TEST_RATE_PEER_PER_SECOND: 0,
   })
 
-  const rooms: Awaited<ReturnType<Waypost['join']>>[] = []
+  const rooms: Awaited<ReturnType<ReadyWaypost['join']>>[] = []
   for (let index = 0; index < OBJECTS_PER_USER_MAX + 10; index++) {
     thief.start((waypost) =>
-      waypost.join(`room ${index}`).then(
+      waypost.room(`room ${index}`).ready.then(
         (room) => rooms.push(room),
         () => {},
       ),
@@ -159,7 +159,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
 
 it('writes no row when a user returns to a room', async () => {
   const rowsWritten = () => team.edge.total('rowsWritten', 'SERVICE_OBJECTS')
-  await laptop.run(async (waypost) => (await waypost.join('hall')).close())
+  await laptop.run(async (waypost) => (await waypost.room('hall').ready).close())
   await team.advance(MINUTE)
   const before = rowsWritten()
 
@@ -272,7 +272,7 @@ it("does not let the thief keep a socket by renewing it with another account's t
 it('lets the owner recover after the thief has had the identity banned for flooding', async () => {
   await stealPhone({ RATE_ADDRESS_PER_SECOND: 0 })
   await shareBoard()
-  const flood = (waypost: Waypost) => {
+  const flood = (waypost: ReadyWaypost) => {
     const { edge } = team.sdk.getFeatureHost(waypost, 'users')
     const requests = Array.from({ length: 300 }, () => edge.fetch('v1/users?userId=bob'))
     return Promise.all(requests)

@@ -6,7 +6,7 @@
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openAgreement } from '../../../client/agreement/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import type { Access } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { Roster } from '../../../protocol/core/room/client/roster.ts'
@@ -19,7 +19,7 @@ import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
  * Performs an action as `user`, and resolves to true if it had an effect. `other` is a second user
  * who has all rights.
  */
-type Action = (user: Waypost, other: Waypost, name: string) => Promise<boolean>
+type Action = (user: ReadyWaypost, other: ReadyWaypost, name: string) => Promise<boolean>
 
 async function isAccepted(call: Promise<unknown>): Promise<boolean> {
   const code = await codeOf(call)
@@ -27,7 +27,7 @@ async function isAccepted(call: Promise<unknown>): Promise<boolean> {
   return code === 'none'
 }
 
-async function shareDocument(user: Waypost, other: Waypost, name: string) {
+async function shareDocument(user: ReadyWaypost, other: ReadyWaypost, name: string) {
   const theirs = await openDocument(other, name)
   return [await openDocument(user, await theirs.members.invite('write')), theirs] as const
 }
@@ -35,19 +35,21 @@ async function shareDocument(user: Waypost, other: Waypost, name: string) {
 const ACTIONS = {
   '/v1/rooms/{room}': {
     async send(user, other, name) {
-      ;(await other.join(name)).channel('chat').on('message', () => {})
-      return isAccepted((await user.join(name)).channel('chat').send('hello', { to: other.id }))
+      ;(await other.room(name).ready).channel('chat').on('message', () => {})
+      return isAccepted(
+        (await user.room(name).ready).channel('chat').send('hello', { to: other.id }),
+      )
     },
     async showPresence(user, other, name) {
-      const theirs = await other.join(name)
-      await user.join(name, { presence: { name: 'Eve' } })
+      const theirs = await other.room(name).ready
+      await user.room(name, { presence: { name: 'Eve' } }).ready
       await expect.poll(() => theirs.peers.length).toBe(1)
 
       return theirs.peers[0]?.presence.name === 'Eve'
     },
   },
   '/v1/topics/{room}': {
-    publish: async (user, _, name) => isAccepted((await openTopic(user, name)).send('hello')),
+    publish: async (user, _, name) => isAccepted((await openTopic(user, name).ready).send('hello')),
   },
   '/v1/documents/{id}': {
     async edit(user, other, name) {
@@ -70,7 +72,7 @@ const ACTIONS = {
   },
   // Voting needs four members, so it is tested in test/agreement/closed-edge.client.test.ts.
   '/v1/agreements/{room}': {
-    found: async (user, _, name) => isAccepted(openAgreement(await user.join(name))),
+    found: async (user, _, name) => isAccepted(openAgreement(await user.room(name).ready)),
   },
   // These sockets open only for users who have the right to perform every action on them.
   '/v1/mailboxes/{id}': {},

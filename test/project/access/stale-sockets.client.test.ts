@@ -94,8 +94,8 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
     ...options,
   })
 
-  const room = await waypost.join('team')
-  const [topic, agreement] = [await openTopic(waypost, 'news'), await openAgreement(room)]
+  const room = await waypost.room('team').ready
+  const [topic, agreement] = [await openTopic(waypost, 'news').ready, await openAgreement(room)]
   const document = await openDocument(waypost, 'notes', { password: 'correct horse' })
   const received: unknown[] = []
   room.channel('chat').on('message', (message) => received.push(message))

@@ -206,8 +206,8 @@ it('forwards tail events, redacted as in production', async () => {
 
 it('runs the real edge, where room members can still exchange messages after a deploy', async () => {
   await using edge = await startCloudEdge()
-  const ada = await (await openClient(edge.url)).join('lobby')
-  const bob = await (await openClient(edge.url)).join('lobby')
+  const ada = await (await openClient(edge.url)).room('lobby').ready
+  const bob = await (await openClient(edge.url)).room('lobby').ready
   const received: unknown[] = []
   bob.channel('chat').on('message', (text) => received.push(text))
   await expect.poll(() => ada.peers.length).toBe(1)

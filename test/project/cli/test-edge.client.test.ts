@@ -21,8 +21,8 @@ it('shows a client as reconnecting to its peers after setOnline() has taken it o
   await using edge = await startEdge()
   await using alice = await connect(edge.url)
   await using bob = await connect(edge.url)
-  await alice.join('room')
-  const room = await bob.join('room')
+  await alice.room('room').ready
+  const room = await bob.room('room').ready
   await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([alice.id])
 
   edge.setOnline(alice, false)
@@ -55,12 +55,12 @@ it('expires an unread message when advance() moves the clock past its lifetime',
 it('keeps connected clients in their room during advance()', async () => {
   await using edge = await startEdge()
   await using alice = await connect(edge.url)
-  const room = await alice.join('long')
+  const room = await alice.room('long').ready
   const states: string[] = []
   room.on('state', (state) => states.push(state))
   await edge.advance(60_000)
   await using bob = await connect(edge.url)
-  const bobsRoom = await bob.join('long')
+  const bobsRoom = await bob.room('long').ready
   await expect.poll(() => bobsRoom.peers.length).toBe(1)
   expect(states).toEqual([])
 })
@@ -85,7 +85,7 @@ it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the bi
     }
 
     await using waypost = await connect(`http://127.0.0.1:${port}/edge`)
-    await waypost.join('lobby')
+    await waypost.room('lobby').ready
     await expect
       .poll(() => output)
       .toMatch(/Billed so far: [1-9]\d* Worker requests, [1-9]\d* object requests/)

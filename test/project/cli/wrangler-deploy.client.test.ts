@@ -230,13 +230,13 @@ it('is healthy, serves the dashboard, and keeps administration closed', async ()
 it('carries a message in a room and in a topic', async () => {
   const [ada, bob] = [await openClient(url), await openClient(url)]
   const received: unknown[] = []
-  const bobsRoom = await bob.join('lobby')
+  const bobsRoom = await bob.room('lobby').ready
   bobsRoom.channel('chat').on('message', (message) => received.push(message))
-  const bobsTopic = await openTopic(bob, 'news')
+  const bobsTopic = await openTopic(bob, 'news').ready
   bobsTopic.on('message', (message) => received.push(message))
 
-  await (await ada.join('lobby')).channel('chat').send('hello', { to: bob.id })
-  await (await openTopic(ada, 'news')).send('news')
+  await (await ada.room('lobby').ready).channel('chat').send('hello', { to: bob.id })
+  await (await openTopic(ada, 'news').ready).send('news')
 
   await expect.poll(() => received).toEqual(['hello', 'news'])
 })

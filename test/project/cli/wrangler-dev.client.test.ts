@@ -62,9 +62,9 @@ it('is healthy, serves the dashboard, and carries a message between two clients'
 
   const [ada, bob] = [await openClient(url), await openClient(url)]
   const received: unknown[] = []
-  const bobsRoom = await bob.join('lobby')
+  const bobsRoom = await bob.room('lobby').ready
   bobsRoom.channel('chat').on('message', (message) => received.push(message))
 
-  await (await ada.join('lobby')).channel('chat').send('hello', { to: bob.id })
+  await (await ada.room('lobby').ready).channel('chat').send('hello', { to: bob.id })
   await expect.poll(() => received).toEqual(['hello'])
 })

@@ -120,7 +120,7 @@ it("lets only the admin remove someone from the tutorial's team, whose open page
   const auth = async (init: RequestInit) =>
     app.request(`${ORIGIN}/api/waypost`, { ...init, headers: session }, env)
   const bob = await openClient(edge.url, { auth, directory: deviceDirectory(1) })
-  await bob.join('team')
+  await bob.room('team').ready
   const closing = closeErrorOf(bob)
 
   const erase = async (headers: object) =>

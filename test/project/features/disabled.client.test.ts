@@ -28,13 +28,13 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   const directory = mkdtempSync(join(tmpdir(), 'waypost-disabled-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   await using waypost = await connect(edge.url, { network: 'staging', identity: 'ada', directory })
-  await expect.soft(waypost.join('lobby')).rejects.toMatchObject(refusal)
+  await expect.soft(waypost.room('lobby').ready).rejects.toMatchObject(refusal)
   await expect.soft((await openDht(waypost)).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
   await using other = await connect(edge.url)
   await expect
     .soft(waypost.channel('mail').send('hello', { to: other.id }))
     .rejects.toMatchObject(refusal)
-  await expect.soft(openTopic(waypost, 'news')).rejects.toMatchObject(refusal)
+  await expect.soft(openTopic(waypost, 'news').ready).rejects.toMatchObject(refusal)
 
   // A document opens without the edge, and reports the refusal later.
   const document = await openDocument(waypost, 'notes', { password: 'a long password' })
@@ -43,7 +43,7 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
 
 it('refuses agreements and private routes, and shows the setting that would enable them', async () => {
   await using waypost = await connect(edge.url)
-  const room = await waypost.join('lobby')
+  const room = await waypost.room('lobby').ready
   await expect.soft(openAgreement(room)).rejects.toMatchObject(naming('FEATURES = "agreement"'))
   await expect
     .soft(openPrivateRoutes(waypost, { hop: false }))

@@ -31,8 +31,8 @@ async function expectCause(
   await using waypost = await openClient(url, { identity: 'ada', directory })
   const to = (await openClient(url)).id
   const calls = {
-    join: () => waypost.join('lobby', limit),
-    topic: () => openTopic(waypost, 'news', limit),
+    join: () => waypost.room('lobby', limit).ready,
+    topic: () => openTopic(waypost, 'news', limit).ready,
     document: async () =>
       (await openDocument(waypost, 'notes', limit)).members.invite('read', limit),
     mail: () => waypost.channel('mail').send('hello', { to, ...limit }),
@@ -103,10 +103,10 @@ it('names a refused origin', slow, async () => {
 it('names a full network', slow, async () => {
   const edge = await LocalEdge.start({ vars: { CONNECTIONS_MAX: 1, REPORT_EVERY_MS: 1_000 } })
   onTestFinished(() => edge.stop())
-  await (await openClient(edge.url)).join('first')
+  await (await openClient(edge.url)).room('first').ready
   const isFull = async () => {
     await using visitor = await openClient(edge.url)
-    return (await visitor.join('probe', { timeoutMs: 1_000 }).catch(String))
+    return (await visitor.room('probe', { timeoutMs: 1_000 }).ready.catch(String))
       .toString()
       .includes('network is full')
   }
@@ -136,7 +136,7 @@ it('logs the state of rooms and links with `debug`, but no secrets or contents',
   const ada = await openClient(edge.url, { token: () => token, debug: (line) => lines.push(line) })
   const bob = await openClient(edge.url, { token: () => token })
   const options = { password: 'secret password', presence: { name: 'secret presence' } }
-  const [room] = [await ada.join('lobby', options), await bob.join('lobby', options)]
+  const [room] = [await ada.room('lobby', options).ready, await bob.room('lobby', options).ready]
   await expect.poll(() => room.peers).toHaveLength(1)
   await room.channel('chat').send('secret message')
   await expect.poll(() => lines.join('\n')).toContain("room 'lobby': connected, peers: 1")

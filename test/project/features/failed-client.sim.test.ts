@@ -1,7 +1,7 @@
 // Tests that the features' calls say why their client has closed.
 
 import { expect, it } from 'vitest'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { createFile } from '../../documents/simulated-file.ts'
 import { errorCode, startTeam } from '../../sim/clients/team.ts'
 
@@ -14,10 +14,10 @@ it.each(['signed-out', 'closed'])('rejects new calls of features with `%s`', asy
 
   await tab.run((waypost) => (code === 'closed' ? waypost.close() : waypost.signOut()))
 
-  const calls: Record<string, (waypost: Waypost) => Promise<unknown>> = {
+  const calls: Record<string, (waypost: ReadyWaypost) => Promise<unknown>> = {
     send: (waypost) => waypost.channel('dm').send('Hi', { to: bob.id }),
     request: (waypost) => waypost.channel('dm').request('Hi', { to: bob.id }),
-    openTopic: (waypost) => sdk.openTopic(waypost, 'news'),
+    openTopic: (waypost) => sdk.openTopic(waypost, 'news').ready,
     openDocument: (waypost) => sdk.openDocument(waypost, 'notes'),
     openRoomDocument: (waypost) => sdk.openDocument(waypost, { room: 'lobby' }),
     listDocuments: (waypost) => sdk.listDocuments(waypost),

@@ -8,7 +8,7 @@ import { openCompute } from '../../../client/compute/index.ts'
 import { openDag } from '../../../client/dag/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import type { Handle, Room, Waypost } from '../../../client/index.ts'
+import type { Handle, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/private/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -25,7 +25,7 @@ afterAll(() => edge.stop())
 const schemaOf = () => ({ '~standard': { validate: (value: unknown) => ({ value }) } })
 
 interface Kind<Opened extends Handle> {
-  open(waypost: Waypost, name: string, options?: object): Promise<Opened>
+  open(waypost: ReadyWaypost, name: string, options?: object): Promise<Opened>
   /** An action that succeeds on an open handle. */
   use(handle: Opened): Promise<unknown>
   /** Options that conflict with the defaults. */
@@ -36,12 +36,12 @@ const kind = <Opened extends Handle>(each: Kind<Opened>) => each as Kind<Handle>
 
 const KINDS = {
   room: kind({
-    open: (waypost, name, options) => waypost.join(name, options),
+    open: (waypost, name, options) => waypost.room(name, options).ready,
     use: (room) => room.channel('chat').send('hello'),
     conflicting: { password: 'another' },
   }),
   topic: kind({
-    open: (waypost, name, options) => openTopic(waypost, name, options),
+    open: (waypost, name, options) => openTopic(waypost, name, options).ready,
     use: (topic) => topic.send('hello'),
     conflicting: { schema: schemaOf() },
   }),
@@ -51,17 +51,17 @@ const KINDS = {
     conflicting: { version: 2 },
   }),
   agreement: kind({
-    open: async (waypost, name, options) => openAgreement(await waypost.join(name), options),
+    open: async (waypost, name, options) => openAgreement(await waypost.room(name).ready, options),
     use: (agreement) => agreement.propose(crypto.randomUUID(), 1),
   }),
   DAG: kind({
     open: async (waypost, name, options) =>
-      openDag(await openAgreement(await waypost.join(name)), 'log', options),
+      openDag(await openAgreement(await waypost.room(name).ready), 'log', options),
     use: (dag) => dag.append(1),
     conflicting: { batchMs: 1 },
   }),
   compute: kind({
-    open: async (waypost, name, options) => openCompute(await waypost.join(name), options),
+    open: async (waypost, name, options) => openCompute(await waypost.room(name).ready, options),
     use: (compute) => compute.map([], 'nothing'),
     conflicting: { workers: 1 },
   }),
@@ -156,8 +156,8 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
 describe('handles on a room', () => {
   async function meet() {
     const { name, clients, rooms } = await openRoom(edge.url, [{}, {}])
-    const [first, bob] = rooms as [Room, Room]
-    return { first, second: await (clients[0] as Waypost).join(name), bob }
+    const [first, bob] = rooms as [ReadyRoom, ReadyRoom]
+    return { first, second: await (clients[0] as ReadyWaypost).room(name).ready, bob }
   }
 
   it('have their own listeners, even for the same function, and leave with the last close', async () => {
@@ -182,7 +182,7 @@ describe('handles on a room', () => {
     const { first, second, bob } = await meet()
     const received = vi.fn()
     bob.channel('chat').on('message', received)
-    const to = first.peers[0] as Room['peers'][0]
+    const to = first.peers[0] as ReadyRoom['peers'][0]
     const calls = [first.channel('chat').send('bye'), first.channel('silent').request('?', { to })]
     const [codes] = await Promise.all([Promise.all(calls.map(codeOf)), first.close()])
     expect([codes, received.mock.calls[0]?.[0], second.state]).toEqual([
@@ -222,7 +222,7 @@ describe('handles on a room', () => {
 
 describe('handles on an agreement', () => {
   it('each check the id that their caller expects', async () => {
-    const room = await (await openClient(edge.url)).join(newRoom())
+    const room = await (await openClient(edge.url)).room(newRoom()).ready
     const wrong = () => codeOf(openAgreement(room, { id: 'A'.repeat(43) }))
     const [code, agreement] = await Promise.all([wrong(), openAgreement(room)])
     expect([code, await wrong(), agreement.state]).toEqual([
@@ -234,7 +234,7 @@ describe('handles on an agreement', () => {
 
   it('pass an open question on to the next approver, and never approve it by default', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-    const [[ada, bob], members] = [rooms as [Room, Room], clients.map(({ id }) => id)]
+    const [[ada, bob], members] = [rooms as [ReadyRoom, ReadyRoom], clients.map(({ id }) => id)]
     const [proposer] = await Promise.all([
       openAgreement(ada, { members }),
       openAgreement(bob, { members }),
@@ -306,7 +306,7 @@ describe('handles on a document', () => {
 
 it('all handles with a connection report an outage and the recovery, and peers report their path', async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const [waypost, room] = [clients[0] as Waypost, rooms[0] as Room]
+  const [waypost, room] = [clients[0] as ReadyWaypost, rooms[0] as ReadyRoom]
   const { topic, document, agreement, compute } = KINDS
   const handles = await Promise.all(
     [KINDS.room, topic, document, agreement, compute].map(({ open }) => open(waypost, name)),

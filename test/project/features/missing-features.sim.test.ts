@@ -12,7 +12,7 @@ beforeEach(async () => {
   team = await startTeam()
 })
 
-const join = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
+const join = (tab: Tab) => tab.run((waypost) => waypost.room('lobby').ready)
 
 describe('a call that needs a feature', () => {
   it('names the import', async () => {

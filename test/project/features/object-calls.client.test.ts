@@ -54,7 +54,7 @@ it('keeps calls shallow in a tree of relays, through messages, hibernation and r
   }
 
   const member = await openClient(edge.url, withAccess({ userId: 'user-0' }))
-  await (await openDocument(await member.join('board'))).sync()
+  await (await openDocument(await member.room('board').ready)).sync()
 
   // Twelve rounds are more than objects that call each other survive at Cloudflare.
   for (let round = 0; round < 12; round++) {

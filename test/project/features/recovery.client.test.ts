@@ -44,7 +44,7 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
 
   const to = (await openClient(edge.url)).id
   const calls = [
-    openTopic(waypost, 'news', { timeoutMs }),
+    openTopic(waypost, 'news', { timeoutMs }).ready,
     openAgreement(waypost, { timeoutMs }),
     waypost.channel('mail').send('hello', { to, timeoutMs }),
   ]
@@ -61,7 +61,7 @@ it('reports a failing token endpoint as the cause when topics, agreements and ma
   expect(errors).toMatchObject(
     Array(3).fill({ message: expect.stringContaining('token() failed: status 502') }),
   )
-  const opening = openTopic(waypost, 'news')
+  const opening = openTopic(waypost, 'news').ready
   endpoint.status = 200
   expect((await opening).state).toBe('connected')
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
@@ -107,10 +107,10 @@ it('stops requesting tokens in the background when the edge rejects them, and re
 
   expect(await attempt()).not.toContain(0)
   expect(await attempt()).toEqual([0, 0, 0])
-  expect(await codeOf(waypost.join(newRoom()))).toBe('not-allowed')
+  expect(await codeOf(waypost.room(newRoom()).ready)).toBe('not-allowed')
   expect(await attempt()).toEqual([0, 0, 0])
   secret = TOKEN_SECRET
-  await waypost.join(newRoom())
+  await waypost.room(newRoom()).ready
   await meet(host, 'waypost/test/again').wait()
   expect((await host.edge.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(
     200,

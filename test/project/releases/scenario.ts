@@ -7,7 +7,7 @@ import { expect, vi } from 'vitest'
 import { openAgreement, verifyDecision } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
-import type { Waypost } from '../../../client/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
 import { identitiesIn } from '../../../client/node.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { openClient } from '../../support/clients.ts'
@@ -40,7 +40,7 @@ async function startDay(date: Date, folder: string) {
   await edge.advance(date.getTime() - Date.now())
   vi.useFakeTimers({ now: date, toFake: ['Date'], shouldAdvanceTime: true })
 
-  const clients: Waypost[] = []
+  const clients: ReadyWaypost[] = []
   return {
     async open(userId: string, device: string, options = withAccess({ userId })) {
       const identity = { name: userId, secret: () => secretOf(userId) }
@@ -61,7 +61,7 @@ async function startDay(date: Date, folder: string) {
   }
 }
 
-function inboxOf(waypost: Waypost): unknown[] {
+function inboxOf(waypost: ReadyWaypost): unknown[] {
   const inbox: unknown[] = []
   waypost.channel('mail').on('message', (text) => void inbox.push(text))
   return inbox
@@ -72,8 +72,8 @@ export async function work(folder: string) {
   const [ada, bob] = [await day.open('ada', 'ada-laptop'), await day.open('bob', 'bob-laptop')]
 
   const [room, bobsRoom] = [
-    await ada.join('board', { presence: { name: 'Ada' } }),
-    await bob.join('board'),
+    await ada.room('board', { presence: { name: 'Ada' } }).ready,
+    await bob.room('board').ready,
   ]
   bobsRoom.channel('chat').on('message', (text) => text)
   await expect.poll(() => room.peers).toHaveLength(1)
@@ -82,7 +82,7 @@ export async function work(folder: string) {
   const agreement = await openAgreement(room)
   const { proof } = await agreement.propose('chair', 'ada')
 
-  const [news, bobsNews] = [await openTopic(ada, 'news'), await openTopic(bob, 'news')]
+  const [news, bobsNews] = [await openTopic(ada, 'news').ready, await openTopic(bob, 'news').ready]
   const heard = new Promise((resolve) => bobsNews.on('message', resolve))
   await news.send('The board has a chair')
   await heard
@@ -139,7 +139,7 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   expect(String((await dht.resolve(facts.adaId, 'minutes')).value)).toBe(facts.cid)
   expect(new TextDecoder().decode(await dht.get(facts.cid))).toBe('Minutes')
 
-  const agreement = await openAgreement(await phone.join('board'), { id: facts.agreementId })
+  const agreement = await openAgreement(await phone.room('board').ready, { id: facts.agreementId })
   await expect.poll(() => agreement.get('chair')?.value).toBe('ada')
 
   expect(await verifyDecision(Uint8Array.from(facts.proof), facts.agreementId)).toMatchObject({

@@ -26,8 +26,8 @@ it('tells an old client that the edge has become incompatible', async () => {
     rmSync(directory, { recursive: true })
   })
   const waypost = await openClient(edge.url, { identity: 'ada', directory })
-  const room = await waypost.join(newRoom())
-  const topic = await openTopic(waypost, 'news')
+  const room = await waypost.room(newRoom()).ready
+  const topic = await openTopic(waypost, 'news').ready
   const notes = await openDocument(waypost, 'notes')
   await expect.poll(() => notes.saved).toBe('edge')
 
@@ -36,6 +36,6 @@ it('tells an old client that the edge has become incompatible', async () => {
   const codes = () => [room, topic, notes].map(({ error }) => error?.code)
   await expect.poll(codes).toEqual(Array(3).fill('version-mismatch'))
   expect(room.state).toBe('closed')
-  expect(await codeOf(waypost.join(newRoom()))).toBe('version-mismatch')
-  expect(await codeOf((await openClient(edge.url)).join(newRoom()))).toBe('version-mismatch')
+  expect(await codeOf(waypost.room(newRoom()).ready)).toBe('version-mismatch')
+  expect(await codeOf((await openClient(edge.url)).room(newRoom()).ready)).toBe('version-mismatch')
 })

@@ -159,7 +159,7 @@ const CAUGHT: readonly Case[] = [
   {
     rule: 'features',
     what: 'connect() importing the inside of a feature',
-    files: { 'client/connect.ts': `import './mail/mail.ts'` },
+    files: { 'client/create-client.ts': `import './mail/mail.ts'` },
   },
   {
     rule: 'core-tests',

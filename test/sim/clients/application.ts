@@ -4,9 +4,9 @@
 import type {
   ByteStream,
   Priority,
-  Room,
+  ReadyRoom,
+  ReadyWaypost,
   RoomPeer,
-  Waypost,
   WaypostError,
 } from '../../../client/index.ts'
 import type { Page } from './network.ts'
@@ -86,7 +86,7 @@ export class Client {
   readonly observer: Observer
   readonly memberships: Membership[] = []
   /** Undefined until `connect` has resolved. */
-  waypost: Waypost | undefined
+  waypost: ReadyWaypost | undefined
   endedAtMs = NEVER
   presenceVersion = 0
 
@@ -160,7 +160,7 @@ export class Client {
 
   close(): void {
     this.#end()
-    this.call('close()', DEFAULT_TIMEOUT_MS, () => (this.waypost as Waypost).close())
+    this.call('close()', DEFAULT_TIMEOUT_MS, () => (this.waypost as ReadyWaypost).close())
   }
 
   crash(): void {
@@ -190,7 +190,7 @@ export class Membership {
   readonly plan: VisitPlan
   readonly startedAtMs: number
   /** Undefined until `join` has resolved. */
-  room: Room<Presence> | undefined
+  room: ReadyRoom<Presence> | undefined
   joinedAtMs = NEVER
   endedAtMs = NEVER
   readonly join: Call
@@ -207,7 +207,7 @@ export class Membership {
     this.join = client.call(
       `join(${name})`,
       DEFAULT_TIMEOUT_MS,
-      () => (client.waypost as Waypost).join<Presence>(name, { presence, password }),
+      () => (client.waypost as ReadyWaypost).room<Presence>(name, { presence, password }).ready,
       (room) => this.#joined(room),
       () => this.end(),
     )
@@ -229,7 +229,7 @@ export class Membership {
   leave(): void {
     this.end()
     this.client.call(`close(${this.name})`, DEFAULT_TIMEOUT_MS, () =>
-      (this.room as Room<Presence>).close(),
+      (this.room as ReadyRoom<Presence>).close(),
     )
   }
 
@@ -245,7 +245,7 @@ export class Membership {
   send(plan: MessagePlan): void {
     const { client } = this
     const { messages, clients } = client.observer
-    const room = this.room as Room<Presence>
+    const room = this.room as ReadyRoom<Presence>
     const { kind, to, channel, priority, timeoutMs } = plan
     const number = messages.length
     const audience = (to ? [to] : room.peers).map(
@@ -282,7 +282,7 @@ export class Membership {
 
   async #transmit(number: number, plan: MessagePlan): Promise<void> {
     const { kind, to, channel: name, priority, timeoutMs, bytes } = plan
-    const channel = (this.room as Room<Presence>).channel<Payload, number>(name)
+    const channel = (this.room as ReadyRoom<Presence>).channel<Payload, number>(name)
     const payload = { number, padding: new Uint8Array(bytes) }
     const options = { priority, ...(timeoutMs && { timeoutMs }) }
 
@@ -305,7 +305,7 @@ export class Membership {
     }
   }
 
-  #joined(room: Room<Presence>): void {
+  #joined(room: ReadyRoom<Presence>): void {
     const { observer, page } = this.client
     if (this.endedAtMs !== NEVER) {
       return
@@ -344,7 +344,7 @@ export class Membership {
     }
   }
 
-  #listen(room: Room<Presence>): void {
+  #listen(room: ReadyRoom<Presence>): void {
     const { observer, page } = this.client
     for (const name of CHANNELS) {
       const channel = room.channel<Payload, number>(name)

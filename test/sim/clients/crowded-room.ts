@@ -3,7 +3,7 @@
 // an uplink of 5 Mbit/s, and is 5 to 72 ms away from the edge. Computation takes no time.
 
 import type { WaypostClient } from '../../../client/core/client.ts'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { LongRun, LongRunResult } from '../../support/long-run.ts'
 import {
@@ -39,8 +39,8 @@ interface Cursor {
 
 interface Member {
   readonly page: Page
-  waypost?: Waypost
-  room?: Room<Cursor>
+  waypost?: ReadyWaypost
+  room?: ReadyRoom<Cursor>
   sinceMs?: number
   /** The number of members that were in the room when it said hello. */
   greeted?: number
@@ -232,7 +232,7 @@ export class CrowdedRoom {
     const { name } = member.page
     member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
 
-    const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
+    const room = await member.waypost.room<Cursor>('hall', { presence: { name, x: 0 } }).ready
     const { rooms } = this.#product.getClient(member.waypost) as WaypostClient
     const active = rooms.byName.get(room.name)
     member.room = room

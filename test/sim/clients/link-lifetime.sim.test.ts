@@ -1,7 +1,7 @@
 // Tests when links end, what survives their end, and what they cost while they are idle.
 
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { ByteStream, Room, Waypost } from '../../../client/index.ts'
+import type { ByteStream, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { CONNECTIONS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { LinkScene } from './link-scene.ts'
@@ -22,7 +22,7 @@ beforeEach(() => {
 })
 afterEach(() => expect(scene.problems).toEqual([]))
 
-function nextStream(owner: Room | Waypost): Promise<ByteStream> {
+function nextStream(owner: ReadyRoom | ReadyWaypost): Promise<ByteStream> {
   return new Promise((resolve) => owner.channel('data').on('stream', resolve))
 }
 
@@ -110,7 +110,7 @@ describe('a link', () => {
     await scene.wait(100)
     await scene.run(ada, () => ada.room.close())
     await scene.run(ada, () => {
-      void ada.waypost.join(ada.room.name).then((room) => {
+      void ada.waypost.room(ada.room.name).ready.then((room) => {
         room.channel('chat').on('message', (text) => void received.push(text))
       })
     })

@@ -1,6 +1,7 @@
 // A few whole clients with direct connections, which a test leads step by step in virtual time.
 
-import type { ConnectOptions, Room, Waypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
+import type { ConnectOptions } from '../../support/connect.ts'
 import { World } from '../simulator.ts'
 import { compileProduct } from './bundle.ts'
 import { Faults } from './faults.ts'
@@ -16,11 +17,11 @@ const LATENCY_MS = 10
 
 interface Tab {
   readonly page: Page
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
 }
 
 interface Member extends Tab {
-  readonly room: Room
+  readonly room: ReadyRoom
 }
 
 export class LinkScene<Exports = unknown> implements Stage {
@@ -65,7 +66,7 @@ export class LinkScene<Exports = unknown> implements Stage {
   }
 
   async join(tab: Tab, name = 'hall'): Promise<Member> {
-    return { ...tab, room: await this.run(tab, () => tab.waypost.join(name)) }
+    return { ...tab, room: await this.run(tab, () => tab.waypost.room(name).ready) }
   }
 
   /** Two members of one room, which have had time to connect directly. */

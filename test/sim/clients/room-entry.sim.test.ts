@@ -1,7 +1,7 @@
 // Whole clients that enter a room at an awkward moment.
 
 import { expect, it } from 'vitest'
-import type { Room } from '../../../client/index.ts'
+import type { ReadyRoom } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { World } from '../simulator.ts'
 import { compileProduct } from './bundle.ts'
@@ -16,7 +16,7 @@ interface Client {
   readonly page: Page
   /** Its messages, `missed` events and errors. */
   readonly events: string[]
-  room?: Room
+  room?: ReadyRoom
 }
 
 const instantiate = await compileProduct(CORE_ENTRIES, SIZES)
@@ -39,7 +39,7 @@ function scene() {
     const client: Client = { page: new Page(name, stage, edge), events: [] }
     const enter = async () => {
       const waypost = await product.connect('https://edge.test', { relayOnly: true })
-      client.room = await waypost.join('hall', options)
+      client.room = await waypost.room('hall', options).ready
       client.room.on('missed', () => client.events.push('missed'))
       client.room.channel<string>('chat').on('message', (text) => client.events.push(text))
     }

@@ -10,12 +10,12 @@
 //    departed peers.
 // 6. All clients close, and must leave no timer, listener or connection behind.
 
-import type { connect } from '../../../client/connect.ts'
 import type { WaypostClient } from '../../../client/core/client.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { CLOSED_CLIENT, IDLE_CLIENT } from '../../core/resources.ts'
+import type { connect } from '../../support/connect.ts'
 import { type Resources, stillHeld } from '../../support/released.ts'
 import type { Random } from '../random.ts'
 import { flushPromises, World } from '../simulator.ts'

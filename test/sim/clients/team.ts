@@ -9,8 +9,9 @@
 // Set SIM_TRACE=1 to print every request and socket.
 
 import type * as Tokens from '../../../client/create-token.ts'
-import type { ConnectOptions, Waypost, WaypostError } from '../../../client/index.ts'
+import type { ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import type { ConnectOptions } from '../../support/connect.ts'
 import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'
@@ -240,11 +241,11 @@ export class Device extends Profile {
 export class Tab {
   readonly device: Device
   readonly page: BrowserPage
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly #options: TabOptions
   readonly #closed: Promise<WaypostError | undefined>
 
-  constructor(device: Device, page: BrowserPage, waypost: Waypost, options: TabOptions) {
+  constructor(device: Device, page: BrowserPage, waypost: ReadyWaypost, options: TabOptions) {
     this.device = device
     this.page = page
     this.waypost = waypost
@@ -253,12 +254,15 @@ export class Tab {
   }
 
   /** Runs code in this tab, and lets time pass until its result has settled. */
-  run<Result>(code: (waypost: Waypost) => Result, withinMs = WAIT_MS): Promise<Awaited<Result>> {
+  run<Result>(
+    code: (waypost: ReadyWaypost) => Result,
+    withinMs = WAIT_MS,
+  ): Promise<Awaited<Result>> {
     return runInPage(this.device.team, this.page, () => code(this.waypost), withinMs)
   }
 
   /** Schedules code in this tab without waiting for it. If it rejects, the test fails. */
-  start(code: (waypost: Waypost) => unknown, afterMs = 0): void {
+  start(code: (waypost: ReadyWaypost) => unknown, afterMs = 0): void {
     this.page.after(afterMs, () => {
       Promise.resolve(code(this.waypost)).catch((error) => this.page.uncaught(error))
     })

@@ -213,7 +213,7 @@ describe('a traced request', () => {
     })
 
     try {
-      await waypost.join('lobby')
+      await waypost.room('lobby').ready
       const spans = await spansOfTrace(traceId, 2)
       const ofClient = spans
         .filter(({ parentSpanId }) => parentSpanId === PARENT)
@@ -221,7 +221,7 @@ describe('a traced request', () => {
       expect(ofClient).toContain('GET /v1/rooms/:room')
       expect(spans.map(({ name }) => name)).toContain('SignalingRoom accepts a socket')
       traceparent = undefined
-      await waypost.join('annex')
+      await waypost.room('annex').ready
 
       // The collector receives spans in order. Once this marker request's span has arrived, any
       // spans from the second join would have arrived too.

@@ -12,8 +12,8 @@ import {
   type On,
   oncePer,
   openHandle,
+  type ReadyRoom,
   type Resource,
-  type Room,
   type RoomAccess,
   within,
 } from '../../../../client/core/index.ts'
@@ -44,7 +44,7 @@ export interface RollCall extends Handle {
  * const rollCall = await openRollCall(room)
  * rollCall.on('asked', (by) => console.log(`${by} is calling the roll`))
  */
-export async function openRollCall(room: Room, options: CallOptions = {}): Promise<RollCall> {
+export async function openRollCall(room: ReadyRoom, options: CallOptions = {}): Promise<RollCall> {
   const access = getApplicationRoom(room, 'openRollCall')
   const host = getFeatureHost(access.waypost, 'roll-call')
 

@@ -28,11 +28,13 @@ export {
   listDocuments,
   openDocument,
   openMailHistory,
+  openPrivateDocument,
   undeleteDocument,
   watchDocuments,
 } from '../../../../client/documents/index.ts'
 export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
-export { hasErrorCode, identities } from '../../../../client/index.ts'
+export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
+export { openMail } from '../../../../client/mail.ts'
 export { openTopic } from '../../../../client/topics/index.ts'
 export { runReplacement } from '../../../../client/users/api.ts'
 export { getUsers } from '../../../../client/users/index.ts'
@@ -50,4 +52,4 @@ export {
   verifyUser,
 } from '../../../../client/users.ts'
 export { openRollCall } from '../../../core/features/roll-call/index.ts'
-export { connect } from '../../../support/connect.ts'
+export { connect, createTestClient } from '../../../support/connect.ts'

@@ -1,7 +1,7 @@
 // Records all mail of the simulated year, and checks it against docs/guarantees.md: each message
 // arrives once and in order at every device that could get it, and its sender learns the truth.
 
-import type { Waypost, WaypostError } from '../../../../client/index.ts'
+import type { ReadyWaypost, WaypostError } from '../../../../client/index.ts'
 import { MAIL_ACK_DELAY_MS, MAIL_TTL_MAX_MS } from '../../../../protocol/mail/limits.ts'
 import { NEVER } from '../application.ts'
 import { DAY, MINUTE, SECOND, type Team } from '../team.ts'
@@ -50,7 +50,7 @@ export class MailLedger {
     this.#report = report
   }
 
-  async send(waypost: Waypost, from: Installation, to: string, ttlMs: number): Promise<void> {
+  async send(waypost: ReadyWaypost, from: Installation, to: string, ttlMs: number): Promise<void> {
     const { world } = this.#team
     const number = this.#all.length
     const mail: Mail = {
@@ -84,7 +84,7 @@ export class MailLedger {
     }
   }
 
-  listen(waypost: Waypost, here: Installation): void {
+  listen(waypost: ReadyWaypost, here: Installation): void {
     const channel = waypost.channel<Payload>(CHANNEL)
     channel.on('message', (payload, { from }) => this.#arrived(here, payload, from.userId))
     channel.on('receipt', ({ id, state }) => this.#gotReceipt(this.#byId.get(id) as Mail, state))

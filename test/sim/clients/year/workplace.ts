@@ -125,7 +125,7 @@ export class Workplace {
     team.count('opening ms', team.world.nowMs - startedAtMs)
 
     if (this.habits.joinsRoom) {
-      await waypost.join('office')
+      await waypost.room('office').ready
     }
 
     this.documents = documents
