@@ -113,7 +113,10 @@ async function documents(simulation: Simulation): Promise<Measurement> {
   const meters = await visit(simulation, async () => {
     const users = await arrive(simulation, USERS, async (user) => {
       const waypost = await simulation.connect(user)
-      return { waypost, notes: await openDocument(waypost, 'notes', { password: 'correct horse' }) }
+      return {
+        waypost,
+        notes: await openDocument(waypost.room('notes', { password: 'correct horse' })).ready,
+      }
     })
     let typed = 0
     await simulation.run(simulation.visitSeconds, (second) => {

@@ -218,7 +218,7 @@ for (const { platform, partner } of PAIRS) {
 
     it('waypost/documents merges edits', async () => {
       const document = unique('document')
-      await both((peer) => peer.openDocument(document))
+      await both((peer) => peer.openDocument(document).ready)
       await both((peer, _, name) => peer.write(name, 'was here'))
       await both((peer) =>
         expect.poll(() => peer.read()).toEqual({ ada: 'was here', bob: 'was here' }),
@@ -309,7 +309,7 @@ for (const { platform, partner } of PAIRS) {
     it('keeps its identity and its documents over a reload, and gets the mail that waited', async () => {
       await reconnect()
       const document = unique('document')
-      await ada.openDocument(document)
+      await ada.openDocument(document).ready
       await ada.write('before', 'the reload')
       await expect.poll(() => ada.saved()).toBe('edge')
       await exchangeMail()
@@ -317,7 +317,7 @@ for (const { platform, partner } of PAIRS) {
       expect(await bob.mail('while you were away', adaId)).toBe('mailbox')
       expect(await ada.connect(edge, identity.ada)).toBe(adaId)
       await receives(ada, 'mail: while you were away')
-      await ada.openDocument(document)
+      await ada.openDocument(document).ready
       await expect.poll(() => ada.read()).toEqual({ before: 'the reload' })
       await exchangeMail()
     })

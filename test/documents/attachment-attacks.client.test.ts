@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachFile, remove } from '../../client/attachments/index.ts'
 import { type Attachment, attachments } from '../../client/attachments.ts'
-import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument, type SharedDocument } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import type { Access } from '../../client/server/index.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
@@ -51,12 +51,12 @@ describe('on a closed edge', () => {
 
   it('a stranger, a reader and a removed member can neither upload nor delete', async () => {
     const [ada, bob] = [await client(), await client()]
-    const notes = await openDocument(ada, 'notes')
+    const notes = await openPrivateDocument(ada, 'notes').ready
     const attachment = await notes.attach(photo)
     const refused = ['not-allowed', 'not-allowed']
     expect(await attack(bob, notes, attachment)).toEqual(refused)
 
-    const bobsNotes = await openDocument(bob, await notes.members.invite('read'))
+    const bobsNotes = await openPrivateDocument(bob, await notes.members.invite('read')).ready
     expect(await codeOf(bobsNotes.attach(photo))).toBe('read-only')
     expect(await attack(bob, notes, attachment)).toEqual(refused)
 

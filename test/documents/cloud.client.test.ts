@@ -2,7 +2,7 @@
 // new isolate.
 
 import { expect, it } from 'vitest'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
 import { body, saved, shows } from './helpers.ts'
@@ -12,7 +12,7 @@ it('opening a stored document takes only one object call, even if the isolate an
     vars: { FEATURES: '*' },
     cloud: { requestsPerIsolate: 1, latencyMs: 20 },
   })
-  const document = await openDocument(await openClient(edge.url), 'notes')
+  const document = await openPrivateDocument(await openClient(edge.url), 'notes').ready
   body(document).insert(0, 'stored')
   const link = await document.members.invite('read')
   await saved(document)
@@ -21,7 +21,7 @@ it('opening a stored document takes only one object call, even if the isolate an
   await edge.evict()
   await edge.resetMeters()
 
-  await shows(await openDocument(reader, link), 'stored')
+  await shows(await openPrivateDocument(reader, link).ready, 'stored')
   const chains = (await edge.requests()).map(({ chain }) => chain)
   expect(chains.filter((chain) => chain.some((call) => call.startsWith('DocumentLog')))).toEqual([
     ['DocumentLog.fetch'],

@@ -10,7 +10,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  listDocuments,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
 import { installClock, jump } from '../support/jumping-clock.ts'
@@ -69,7 +73,7 @@ async function measure<Result>(title: string, work: () => Promise<Result>): Prom
 async function idle(count: number): Promise<void> {
   const author = await logIn('ada')
   for (let index = 0; index < count; index++) {
-    const note = await openDocument(author, `note ${index}`)
+    const note = await openPrivateDocument(author, `note ${index}`).ready
     note.doc.getText().insert(0, 'A short note.')
     await note.sync()
     await note.close()
@@ -98,7 +102,7 @@ async function typists(count: number): Promise<void> {
   for (let index = 0; index < count; index++) {
     const waypost = await logIn(`typist-${index}`)
     const url = await copies[0]?.members.invite('write')
-    copies.push(await openDocument(waypost, url ?? 'notes'))
+    copies.push(await openPrivateDocument(waypost, url ?? 'notes').ready)
   }
 
   await pass(20)

@@ -5,7 +5,11 @@ import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  listDocuments,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import { LogConnection } from '../../client/documents/log-connection.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
@@ -36,7 +40,7 @@ const { append } = LogConnection.prototype
 async function setUp(role: 'write' | 'admin', options?: UserOptions) {
   const who = { userId: newUser('mallory') }
   const [ada, mallory] = await Promise.all([open(newUser('ada')), open(who.userId, 1, options)])
-  const spec = await openDocument(ada, 'spec')
+  const spec = await openPrivateDocument(ada, 'spec').ready
   await spec.members.add(who, role)
 
   return { ada, mallory, who, spec, access: await accessOf(mallory, spec.url) }
@@ -101,9 +105,9 @@ it("demotes and removes a user's previous identity too, but never promotes it", 
 
 it('does not report an invitation as cancelled if a join overtakes the cancellation', async () => {
   const [ada, mallory] = await Promise.all([open(newUser('ada')), open(newUser('mallory'))])
-  const spec = await openDocument(ada, 'spec')
+  const spec = await openPrivateDocument(ada, 'spec').ready
   const url = await spec.members.invite('write')
-  beforeRemoval(() => openDocument(mallory, url))
+  beforeRemoval(() => openPrivateDocument(mallory, url).ready)
   expect(await codeOf(spec.members.remove(url))).toBe('not-found')
 })
 
@@ -111,7 +115,7 @@ it('an admin with a read-only token can remove nobody, but can still replace its
   const { ada, mallory, spec } = await setUp('admin', {
     access: { readOnly: ['*'], mayReplaceIdentity: true },
   })
-  const copy = await openDocument(mallory, spec.url)
+  const copy = await openPrivateDocument(mallory, spec.url).ready
   await synced(copy)
   expect(await codeOf(copy.members.remove(ada.id))).toBe('not-allowed')
   await ada.close()
@@ -120,7 +124,10 @@ it('an admin with a read-only token can remove nobody, but can still replace its
 
 it('replaceIdentity lists a document whose rotation the edge has refused, and none that it has rotated', async () => {
   const ada = await open(newUser('ada'))
-  const documents = [await openDocument(ada, 'spec'), await openDocument(ada, 'notes')]
+  const documents = [
+    await openPrivateDocument(ada, 'spec').ready,
+    await openPrivateDocument(ada, 'notes').ready,
+  ]
   for (const document of documents) {
     body(document).insert(0, 'text')
     await saved(document)
@@ -166,6 +173,6 @@ it('a share that has moved to a new identity is not synced until the user opens 
   await syncClosedDocuments(OpenDocuments.of(host), { isRefresh: true })
   expect(await host.storage.list(`roster/${spec.id}/`)).toEqual([])
   expect(await listDocuments(phone)).toMatchObject([{ id: spec.id, openedAt: undefined }])
-  await shows(await openDocument(phone, spec.url), 'large')
+  await shows(await openPrivateDocument(phone, spec.url).ready, 'large')
   await expect.poll(() => listDocuments(phone)).toMatchObject([{ openedAt: expect.any(Date) }])
 })

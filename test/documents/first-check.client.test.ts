@@ -2,7 +2,7 @@
 // the new socket finds that out. Other members would save the device's live edits meanwhile.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import type { GrantStatus } from '../../protocol/core/access/grant.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
@@ -25,7 +25,7 @@ async function editDuringCheck() {
   await answerChecks('valid')
   const userId = newUser('ada')
   const ada = await openUser(edge.url, userId, 1)
-  const notes = await openDocument(ada, 'notes')
+  const notes = await openPrivateDocument(ada, 'notes').ready
   await notes.sync()
 
   const access = await accessOf(ada, notes.url)

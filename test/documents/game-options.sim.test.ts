@@ -22,8 +22,8 @@ async function enter(team: Team, userId: string, visit: Visit = {}) {
   const { first = { count: 0, endsAt: 1 }, watch = false, publishes, ...tabOptions } = visit
   const tab = await team.device(userId).open(tabOptions)
   const room = await tab.run((waypost) => waypost.room('game', PASSWORD).ready)
-  const lobby = await tab.run((waypost) =>
-    team.sdk.openDocument(waypost, { room: 'lobby' }, PASSWORD),
+  const lobby = await tab.run(
+    (waypost) => team.sdk.openDocument(waypost.room('lobby'), PASSWORD).ready,
   )
 
   const publish = { document: lobby, name: 'ends', select: (state: State) => state.endsAt }
@@ -59,7 +59,7 @@ async function startEmptyRooms() {
 
   for (const room of ['game', 'lobby']) {
     await tab.run(async (waypost) =>
-      (await team.sdk.openDocument(waypost, { room }, PASSWORD)).sync(),
+      (await team.sdk.openDocument(waypost.room(room), PASSWORD).ready).sync(),
     )
   }
 
@@ -123,7 +123,9 @@ it('publishes at once in a document that it gets later, and no longer in the old
   await team.advance(SECOND)
   expect(published()).toEqual([['game', 1]])
 
-  const document = await tab.run((waypost) => team.sdk.openDocument(waypost, 'results'))
+  const document = await tab.run(
+    (waypost) => team.sdk.openPrivateDocument(waypost, 'results').ready,
+  )
   await tab.run(async () => game.setPublish({ ...publish, document, select: (s) => s.endsAt ?? 0 }))
   await tab.run(() => game.move('stop'))
   expect(team.sdk.hostMap(document, 'ends').entries()).toEqual([['game', 0]])
@@ -148,11 +150,11 @@ it('publishes nothing in a document that the host may only read, and says so', a
   const team = await startTeam()
   const owner = await team.device('owner').open()
   const url = await owner.run(async (waypost) =>
-    (await team.sdk.openDocument(waypost, 'results')).members.invite('read'),
+    (await team.sdk.openPrivateDocument(waypost, 'results').ready).members.invite('read'),
   )
 
   const tab = await team.device('ada').open()
-  const document = await tab.run((waypost) => team.sdk.openDocument(waypost, url))
+  const document = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, url).ready)
   const room = await tab.run((waypost) => waypost.room('game', PASSWORD).ready)
   const publish = { document, name: 'ends', select: () => 1 }
   await tab.run(() => team.sdk.joinGame(room, { initial: () => ({}), moves: {}, publish }))

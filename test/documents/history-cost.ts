@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gunzipSync } from 'node:zlib'
 import * as Y from 'yjs'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
 import { HOUR, MINUTE, SECOND, startTeam } from '../sim/clients/team.ts'
@@ -85,7 +85,7 @@ export const trace: LongRun = {
     await bob.close()
 
     let tab = await team.device('ada').open()
-    const open = () => tab.run((waypost) => team.sdk.openDocument(waypost, 'post'))
+    const open = () => tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'post').ready)
     let notes = await open()
     await tab.run(() => notes.members.add({ userId: 'bob' }, 'write'))
 
@@ -156,7 +156,7 @@ export const opening: LongRun = {
     const edge = stack.adopt(await LocalEdge.start(), (each) => each.stop())
     const folder = stack.use(mkdtempDisposableSync(join(tmpdir(), 'waypost-opening-')))
     const writer = stack.use(await connect(edge.url))
-    const notes = await openDocument(writer, 'post')
+    const notes = await openPrivateDocument(writer, 'post').ready
 
     const bursts = loadTrace(seed)
     const finished = new Y.Doc()
@@ -179,7 +179,7 @@ export const opening: LongRun = {
     await notes.close()
 
     for (let device = 0; device < OPENINGS; device++) {
-      const admin = await openDocument(writer, 'post')
+      const admin = await openPrivateDocument(writer, 'post').ready
       const url = await admin.members.invite('write')
       await admin.close()
 
@@ -189,12 +189,14 @@ export const opening: LongRun = {
       const login = (name: string) =>
         connect(edge.url, { identity, directory: join(folder.path, `${name}${device}`) })
       const laptop = await login('laptop')
-      await openDocument(laptop, url)
+      await openPrivateDocument(laptop, url).ready
       await laptop.close()
 
       await using phone = await login('phone')
       await sleep(2 * SECOND)
-      openingMs.push(await cpuMs(async () => (await openDocument(phone, notes.url)).sync()))
+      openingMs.push(
+        await cpuMs(async () => (await openPrivateDocument(phone, notes.url).ready).sync()),
+      )
       await sleep(SECOND / 2)
       plainMs.push(await cpuMs(() => Y.applyUpdate(new Y.Doc(), state)))
     }
@@ -245,7 +247,7 @@ async function downloadAfter(replacements: number, method: 'add' | 'invite'): Pr
   const others = 19
   const team = await startTeam()
   const ada = await team.device('ada').open()
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
 
   for (let index = 0; index < others + replacements; index++) {
     const userId = `user${index}`
@@ -260,7 +262,7 @@ async function downloadAfter(replacements: number, method: 'add' | 'invite'): Pr
       await ada.run(() => notes.members.add({ userId }, 'write'))
     } else {
       const url = await ada.run(() => notes.members.invite('write'))
-      await newcomer.run((waypost) => team.sdk.openDocument(waypost, url))
+      await newcomer.run((waypost) => team.sdk.openPrivateDocument(waypost, url).ready)
     }
 
     await newcomer.close()
@@ -271,6 +273,8 @@ async function downloadAfter(replacements: number, method: 'add' | 'invite'): Pr
   await team.advance(BURST_MS)
 
   const before = phone.page.downlink.totalBytes
-  await phone.run(async (waypost) => (await team.sdk.openDocument(waypost, notes.url)).sync())
+  await phone.run(async (waypost) =>
+    (await team.sdk.openPrivateDocument(waypost, notes.url).ready).sync(),
+  )
   return phone.page.downlink.totalBytes - before
 }

@@ -227,7 +227,7 @@ it("leaves budget for the user's own files, however many a contact sends", async
 
 it('refuses a copy that does not fit the budget before it downloads anything', async () => {
   const { tab } = await open('bob')
-  const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   const file = await tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
 
   // The stored file is smaller than this reference says, so a download would fail as `damaged`.
@@ -237,7 +237,7 @@ it('refuses a copy that does not fit the budget before it downloads anything', a
 
 it('does not offer the budget of received files to the application', async () => {
   const { tab } = await open('bob')
-  const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   const options: object = { optional: true }
 
   await expect(tab.run(() => notes.attach(createFile(), options))).rejects.toThrow('unknown option')

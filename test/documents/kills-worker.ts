@@ -23,7 +23,9 @@ async function open(edge: string, name: string, password: string): Promise<void>
   Object.assign(globalThis, { document: page })
   const { connect } = await import('../../client/index.ts')
   const { openDocument } = await import('../../client/documents/index.ts')
-  const notes = await openDocument(await connect(edge, { identity: 'me' }), name, { password })
+  const notes = await openDocument(
+    (await connect(edge, { identity: 'me' })).room(name, { password }),
+  ).ready
   const list = notes.doc.getArray<string>()
   postMessage(list.toArray())
 

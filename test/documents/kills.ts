@@ -129,7 +129,7 @@ class KilledDocument {
   async checkEdge(): Promise<void> {
     const expected = [...this.claimed.edge]
     await using waypost = await connect(this.#stage.edge.url)
-    const notes = await openDocument(waypost, this.#name, { password: PASSWORD })
+    const notes = await openDocument(waypost.room(this.#name, { password: PASSWORD })).ready
     for (let waitedMs = 0; notes.state !== 'connected' && waitedMs < 60_000; waitedMs += 20) {
       await sleep(20)
     }

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { parseUrl } from '../../client/documents/document-url.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
@@ -35,20 +35,20 @@ async function visit(id: Uint8Array) {
 
 it('an open edge deletes an idle document, and a member uploads it again', async () => {
   const waypost = await openClient(edge.url)
-  const ada = await openDocument(waypost, 'idle')
+  const ada = await openPrivateDocument(waypost, 'idle').ready
   body(ada).insert(0, 'kept')
   const link = await ada.members.invite('read')
   await saved(ada)
   await ada.close()
   const id = parseUrl(link)?.id as Uint8Array
   await expect.poll(async () => (await visit(id)).rosterVersion, { interval: 500 }).toBe(0)
-  await synced(await openDocument(waypost, 'idle'))
-  await shows(await openDocument(await openClient(edge.url), link), 'kept')
+  await synced(await openPrivateDocument(waypost, 'idle').ready)
+  await shows(await openPrivateDocument(await openClient(edge.url), link).ready, 'kept')
 })
 
 it('the log server verifies entries against the document id even if the id is percent-encoded in the URL', async () => {
   const waypost = await openClient(edge.url)
-  const ada = await openDocument(waypost, 'spelling')
+  const ada = await openPrivateDocument(waypost, 'spelling').ready
   await synced(ada)
   const access = await accessOf(waypost, ada.url)
   const path = toBase64url(access.id).replace(

@@ -8,7 +8,11 @@ import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  listDocuments,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
@@ -57,7 +61,7 @@ const raw = async (waypost: ReadyWaypost, link: string, ...messages: Uint8Array[
  * avoids the five-second wait between entries.
  */
 async function appendEntry(waypost: ReadyWaypost, link: string, content: string): Promise<void> {
-  const document = await openDocument(waypost, link)
+  const document = await openPrivateDocument(waypost, link).ready
   await synced(document)
   body(document).insert(body(document).length, content)
   await saved(document)
@@ -66,9 +70,9 @@ async function appendEntry(waypost: ReadyWaypost, link: string, content: string)
 
 it('edits and presence are encrypted, both live and in the log', async () => {
   const waypost = await client()
-  const ada = await openDocument(waypost, name)
+  const ada = await openPrivateDocument(waypost, name).ready
   ada.updatePresence({ user: 'secret Ada' })
-  const bob = await openDocument(await client(), await ada.members.invite('write'))
+  const bob = await openPrivateDocument(await client(), await ada.members.invite('write')).ready
   await expect.poll(() => users(bob)).toEqual(['secret Ada'])
   const spy = await raw(waypost, ada.url)
   await expect.poll(() => spy.frames('presence').length).toBeGreaterThan(0)
@@ -86,9 +90,9 @@ it('edits and presence are encrypted, both live and in the log', async () => {
 
 it('one writer compacts the log, and a new member loads the checkpoint', async () => {
   const [owner, guest] = await Promise.all([client(), client()])
-  const ada = await openDocument(owner, name)
+  const ada = await openPrivateDocument(owner, name).ready
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
-  await (await openDocument(guest, links[0])).close()
+  await (await openPrivateDocument(guest, links[0]).ready).close()
 
   // A document that stays open would wait several seconds between its uploads.
   await ada.close()
@@ -104,9 +108,9 @@ it('one writer compacts the log, and a new member loads the checkpoint', async (
     return { hasCheckpoint: checkpoint.length > 0, entries: entries.length }
   }
 
-  await openDocument(owner, name)
+  await openPrivateDocument(owner, name).ready
   await expect.poll(stored).toEqual({ hasCheckpoint: true, entries: 0 })
-  await shows(await openDocument(await client(), links[1]), 'abcd')
+  await shows(await openPrivateDocument(await client(), links[1]).ready, 'abcd')
 })
 
 // Covers classic-jazz#3320, in which edits were never sent if their document was not opened again.
@@ -115,7 +119,7 @@ it('background sync uploads the edits of closed documents, and downloads them to
   await edge.kill()
 
   for (const options of [{}, { password }]) {
-    const document = await openDocument(first, name, options)
+    const document = await openPrivateDocument(first, name, options).ready
     body(document).insert(0, 'offline')
   }
 
@@ -137,13 +141,13 @@ it('background sync uploads the edits of closed documents, and downloads them to
   await sync(phone)
 
   for (const { url } of listed) {
-    expect(text(await openDocument(phone, url))).toBe('offline')
+    expect(text(await openPrivateDocument(phone, url).ready)).toBe('offline')
   }
 })
 
 it('a device that is out of space deletes fully synced closed documents, but never unsent edits', async () => {
   const waypost = await client('ada')
-  const closed = await openDocument(waypost, 'closed')
+  const closed = await openPrivateDocument(waypost, 'closed').ready
   body(closed).insert(0, 'at the edge')
   await saved(closed)
   await closed.close()
@@ -161,10 +165,13 @@ it('a device that is out of space deletes fully synced closed documents, but nev
     await commit(changes)
   }
 
-  const ada = await openDocument(waypost, name)
+  const ada = await openPrivateDocument(waypost, name).ready
   body(ada).insert(0, 'a')
   await expect.poll(() => ada.saved).not.toBe('memory')
-  expect([ada.error?.code, text(await openDocument(waypost, 'closed'))]).toEqual([undefined, ''])
+  expect([ada.error?.code, text(await openPrivateDocument(waypost, 'closed').ready)]).toEqual([
+    undefined,
+    '',
+  ])
   isAlwaysFull = true
   body(ada).insert(0, 'b')
   await expect.poll(() => ada.error?.code).toBe('storage-failed')
@@ -173,7 +180,7 @@ it('a device that is out of space deletes fully synced closed documents, but nev
 
 it('the log server closes sockets that send malicious frames, and reveals nothing to non-members', async () => {
   const waypost = await client()
-  const ada = await openDocument(waypost, name)
+  const ada = await openPrivateDocument(waypost, name).ready
   await synced(ada)
   const reasonFor = async (...messages: Uint8Array[]) =>
     (await raw(waypost, ada.url, ...messages)).closed
@@ -192,17 +199,19 @@ it('the log server closes sockets that send malicious frames, and reveals nothin
 
 it('a closed edge enforces the rights in tokens, and closes sockets that do not renew their lease', async () => {
   const waypost = await client()
-  const ada = await openDocument(waypost, name)
+  const ada = await openPrivateDocument(waypost, name).ready
   const link = await ada.members.invite('write')
   const token = await withAccessFor(5_000).token()
   const { received } = await rawSocket(edge.url, await accessOf(waypost, ada.url), { token })
   expect(
-    await codeOf(openDocument(await client(undefined, withAccess({ rights: ['mail'] })), link)),
+    await codeOf(
+      openPrivateDocument(await client(undefined, withAccess({ rights: ['mail'] })), link).ready,
+    ),
   ).toBe('not-allowed')
-  const eve = await openDocument(
+  const eve = await openPrivateDocument(
     await client(undefined, withAccess({ rights: ['join', 'presence'] })),
     link,
-  )
+  ).ready
   body(eve).insert(0, 'e')
   await expect.poll(() => eve.error?.code).toBe('read-only')
   eve.updatePresence({ user: 'Eve' })

@@ -309,7 +309,7 @@ it('does not queue the upload of `attachments`, which fails at once offline', as
 
 it('is not counted as an edited document when signing out', async () => {
   const [ada] = [await open('ada'), await open('bob')]
-  const notes = await ada.tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await ada.tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   await ada.send('Hello', 'bob')
   await team.advance(MINUTE)
 

@@ -21,7 +21,7 @@ beforeEach(async () => {
 })
 
 async function openIn(tab: Tab, name = 'board') {
-  const board = await tab.run((waypost) => team.sdk.openDocument(waypost, name))
+  const board = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, name).ready)
 
   const attach = (file = createFile()) =>
     tab.run(async () => {

@@ -5,7 +5,11 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getConnectivity } from '../../client/core/internals.ts'
-import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  openDocument,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
@@ -106,7 +110,7 @@ it('peers ignore edits sent without the `send` right, and presence sent without 
   )
 
   const met = meeting(...peers)
-  const open = (peer: ReadyWaypost) => openDocument(peer, name, { password })
+  const open = (peer: ReadyWaypost) => openDocument(peer.room(name, { password })).ready
 
   // The pupil is not allowed to create the document. If the pupil reached the edge first, it would
   // wait 30 seconds before retrying.
@@ -138,9 +142,9 @@ it('on a closed edge, peers ignore a writer that hides its token rights by not j
   vi.spyOn(getConnectivity(host), 'canConnect', 'get').mockReturnValue(false)
   vi.spyOn(host.edge, 'checksAccess', 'get').mockReturnValue(false)
   const sent = vi.spyOn(host.peers, 'send')
-  const teacher = await openDocument(peers[0], name)
-  const author = await openDocument(peers[1], await teacher.members.invite('write'))
-  const pupil = await openDocument(peers[2], await teacher.members.invite('write'))
+  const teacher = await openPrivateDocument(peers[0], name).ready
+  const author = await openPrivateDocument(peers[1], await teacher.members.invite('write')).ready
+  const pupil = await openPrivateDocument(peers[2], await teacher.members.invite('write')).ready
   await met
   body(pupil).insert(0, 'NO ')
   await loseEdge(proxy, teacher, author, pupil)
@@ -170,7 +174,7 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
   )
 
   const met = meeting(...peers)
-  const open = (peer: ReadyWaypost) => openDocument(peer, name, { password })
+  const open = (peer: ReadyWaypost) => openDocument(peer.room(name, { password })).ready
   const teacher = await open(peers[0])
   await synced(teacher)
   const [author, reader, revoked] = await Promise.all([
@@ -195,8 +199,8 @@ it('a password-protected document syncs between its members, and sends nothing t
   const met = meeting(peers[0], peers[1])
   const overheard = vi.fn()
   getFeatureHost(peers[2], 'documents').peers.onMessage(overheard)
-  const ada = await openDocument(peers[0], name, { password })
-  const bob = await openDocument(peers[1], name, { password })
+  const ada = await openDocument(peers[0].room(name, { password })).ready
+  const bob = await openDocument(peers[1].room(name, { password })).ready
   await met
   await loseEdge(proxy, ada, bob)
   await takeTurns(ada, bob, bob)
@@ -207,8 +211,8 @@ it('a password-protected document syncs between its members, and sends nothing t
 it('an edit that a full link has refused is sent again once the link has room', async () => {
   const { proxy, name, peers } = await classroom(edges.open, {}, {})
   const [ada, bob] = peers
-  const adas = await openDocument(ada, name, { password })
-  const bobs = await openDocument(bob, name, { password })
+  const adas = await openDocument(ada.room(name, { password })).ready
+  const bobs = await openDocument(bob.room(name, { password })).ready
   await meeting(ada, bob)
   await loseEdge(proxy, adas, bobs)
   body(adas).insert(0, 'one')

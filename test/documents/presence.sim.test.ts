@@ -18,7 +18,7 @@ async function shareWithReader(options?: TabOptions, bobsOptions = options) {
   await team.advance(5 * SECOND)
 
   const open = (tab: Tab, name: string, presence = {}) =>
-    tab.run((waypost) => team.sdk.openDocument(waypost, name, { presence }))
+    tab.run((waypost) => team.sdk.openPrivateDocument(waypost, name, { presence }).ready)
   const adas = await open(ada, 'notes', { name: 'Ada' })
   await ada.run(() => adas.members.add({ userId: 'bob' }, 'read'))
 
@@ -157,7 +157,7 @@ it('knows its own claims by the time that it is connected', async () => {
   const ada = await team.device('ada').open({ access: { claims } })
 
   const claimsOnConnecting = await ada.run(async (waypost) => {
-    const board = await team.sdk.openDocument(waypost, { room: 'board' }, { password: 'secret' })
+    const board = await team.sdk.openDocument(waypost.room('board', { password: 'secret' })).ready
     return new Promise((resolve) => board.on('state', () => resolve(board.self?.claims)))
   })
 

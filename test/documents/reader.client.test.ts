@@ -9,7 +9,11 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
-import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  openDocument,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -47,7 +51,8 @@ it('the independent reader imports no Waypost code', () => {
 })
 
 it('the independent reader can read the checkpoint of a password-protected document', async () => {
-  const open = async () => openDocument(await openClient(edge.url), 'plän', { password: 'ﬁve' })
+  const open = async () =>
+    openDocument((await openClient(edge.url)).room('plän', { password: 'ﬁve' })).ready
   const [ada, bob] = [await open(), await open()]
   await append(ada, 'one')
   await shows(bob, 'one')
@@ -59,10 +64,10 @@ it('the independent reader can read the checkpoint of a password-protected docum
 
 it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', async () => {
   await edge.restart({})
-  const ada = await openDocument(await openClient(edge.url), 'notes')
+  const ada = await openPrivateDocument(await openClient(edge.url), 'notes').ready
   await synced(ada)
   const guest = await openClient(edge.url)
-  const bob = await openDocument(guest, await ada.members.invite('write'))
+  const bob = await openPrivateDocument(guest, await ada.members.invite('write')).ready
   await append(bob, 'by Bob')
   await shows(ada, 'by Bob')
   const link = await ada.members.invite('read')
@@ -105,9 +110,9 @@ it('the independent reader joins by invitation, reads across a key rotation, and
 
 it('the independent reader follows a writer who has replaced its key', async () => {
   await edge.restart({})
-  const ada = await openDocument(await openClient(edge.url), 'notes')
+  const ada = await openPrivateDocument(await openClient(edge.url), 'notes').ready
   const [old, next] = [await openClient(edge.url), await openClient(edge.url)]
-  await append(await openDocument(old, await ada.members.invite('write')), 'old')
+  await append(await openPrivateDocument(old, await ada.members.invite('write')).ready, 'old')
   const access = {
     ...(await accessOf(next, ada.url)),
     former: [(await accessOf(old, ada.url)).self],

@@ -51,8 +51,10 @@ async function logIn() {
 it('sends refused edits as soon as the user may write again', async () => {
   const { tab, suspend, readmit } = await logIn()
   const history = await tab.run((waypost) => team.sdk.openMailHistory<string>(waypost, 'dm'))
-  const board = await tab.run((waypost) => team.sdk.openDocument(waypost, 'board'))
-  const untouched = await tab.run((waypost) => team.sdk.openDocument(waypost, 'untouched'))
+  const board = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'board').ready)
+  const untouched = await tab.run(
+    (waypost) => team.sdk.openPrivateDocument(waypost, 'untouched').ready,
+  )
   await suspend()
 
   await errorCode(tab.run(() => history.send('Hello?', { to: { userId: 'bob' } })))
@@ -69,7 +71,7 @@ it('sends refused edits as soon as the user may write again', async () => {
 
 it('uploads a refused file as soon as the user may write again', async () => {
   const { tab, suspend, readmit } = await logIn()
-  const board = await tab.run((waypost) => team.sdk.openDocument(waypost, 'board'))
+  const board = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'board').ready)
   await suspend()
 
   tab.device.goOffline()

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openPrivateDocument } from '../../client/documents/index.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { failImportsOf } from '../support/failing-import.ts'
@@ -21,10 +21,10 @@ afterAll(() => edge.stop())
 
 it('a document starts syncing once a token endpoint that failed at first has recovered', async () => {
   const endpoint = new TokenEndpoint(502)
-  const document = await openDocument(
+  const document = await openPrivateDocument(
     await openClient(edge.url, { token: endpoint.token }),
     'notes',
-  )
+  ).ready
   await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
   expect(document.error?.code).toBeUndefined()
   await expect(document.members.invite('read', { timeoutMs: 50 })).rejects.toMatchObject({
@@ -38,7 +38,7 @@ it('a document starts syncing once a token endpoint that failed at first has rec
 it('a document reports a refusal from token() once, and only retries when it is reopened', async () => {
   const endpoint = new TokenEndpoint(403)
   const waypost = await openClient(edge.url, { token: endpoint.token })
-  const document = await openDocument(waypost, 'notes')
+  const document = await openPrivateDocument(waypost, 'notes').ready
   await expect.poll(() => document.error?.code).toBe('not-allowed')
   expect(document.error).toMatchObject({
     code: 'not-allowed',
@@ -53,16 +53,16 @@ it('a document reports a refusal from token() once, and only retries when it is 
   expect([await turn(), await turn(), endpoint.requests]).toEqual(['not-allowed', 'not-allowed', 2])
   await document.close()
   endpoint.status = 200
-  await synced(await openDocument(waypost, 'notes'))
+  await synced(await openPrivateDocument(waypost, 'notes').ready)
 })
 
 it('a document reports why the edge refused it, and does not retry', async () => {
   const timers = vi.spyOn(globalThis, 'setTimeout')
   onTestFinished(() => timers.mockRestore())
-  const document = await openDocument(
+  const document = await openPrivateDocument(
     await openClient(edge.url, withAccess({ rights: ['mail'] })),
     'notes',
-  )
+  ).ready
   timers.mockClear()
   await expect.poll(() => document.error?.code).toBe('not-allowed')
   expect(document.error?.message).toContain("right 'join'")
@@ -73,7 +73,8 @@ it('a document reports why the edge refused it, and does not retry', async () =>
 
 it('a document retries importing its code after a failed load', async () => {
   const restoreImports = failImportsOf('client/core/edge/requests.ts')
-  const document = await openDocument(await openClient(edge.url, withAccess({})), 'notes')
+  const document = await openPrivateDocument(await openClient(edge.url, withAccess({})), 'notes')
+    .ready
   const invite = () => document.members.invite('read', { timeoutMs: 20 }).catch(String)
   await expect.poll(invite).toContain('a part of the client did not load')
   restoreImports()
@@ -85,7 +86,7 @@ it('openDocument and listDocuments honour timeoutMs and signal while storage han
   getFeatureHost(waypost, 'test') // Creates the storage.
   vi.spyOn(getClient(waypost).parts.storage!, 'list').mockReturnValue(new Promise(() => {}))
   const calls = [{ timeoutMs: 50 }, { signal: AbortSignal.timeout(50) }].flatMap((limits) => [
-    codeOf(openDocument(waypost, 'notes', limits)),
+    codeOf(openPrivateDocument(waypost, 'notes', limits).ready),
     codeOf(listDocuments(waypost, limits)),
   ])
   expect(await Promise.all(calls)).toEqual(['timeout', 'timeout', 'aborted', 'aborted'])

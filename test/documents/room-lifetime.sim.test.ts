@@ -15,7 +15,7 @@ async function joinGame() {
 
 it('closes with the room, and still delivers its last edit', async () => {
   const { team, ada, room } = await joinGame()
-  const game = await ada.run(() => team.sdk.openDocument(room))
+  const game = await ada.run(() => team.sdk.openDocument(room).ready)
 
   await ada.run(() => {
     game.doc.getMap('scores').set('ada', 1)
@@ -24,8 +24,8 @@ it('closes with the room, and still delivers its last edit', async () => {
   expect(game.state).toBe('closed')
 
   const bob = await team.device('bob').open()
-  const bobs = await bob.run((waypost) =>
-    team.sdk.openDocument(waypost, { room: 'game' }, PASSWORD),
+  const bobs = await bob.run(
+    (waypost) => team.sdk.openDocument(waypost.room('game'), PASSWORD).ready,
   )
   await team.until(() => bobs.doc.getMap('scores').get('ada') === 1)
 })
@@ -33,8 +33,8 @@ it('closes with the room, and still delivers its last edit', async () => {
 it('stays open for another handle of the room', async () => {
   const { team, ada, room } = await joinGame()
   const otherRoom = await ada.run((waypost) => waypost.room('game', PASSWORD).ready)
-  const game = await ada.run(() => team.sdk.openDocument(room))
-  const otherGame = await ada.run(() => team.sdk.openDocument(otherRoom))
+  const game = await ada.run(() => team.sdk.openDocument(room).ready)
+  const otherGame = await ada.run(() => team.sdk.openDocument(otherRoom).ready)
 
   await ada.run(() => room.close())
   await ada.run(() => otherGame.sync())
@@ -45,7 +45,7 @@ it('does not open if the room closes meanwhile', async () => {
   const { team, ada, room } = await joinGame()
 
   const code = await ada.run(() => {
-    const opening = team.sdk.openDocument(room, { initial: () => void room.close() })
+    const opening = team.sdk.openDocument(room, { initial: () => void room.close() }).ready
     return errorCode(opening)
   })
 
@@ -54,7 +54,7 @@ it('does not open if the room closes meanwhile', async () => {
 
 it('has stored its last edit at the edge when `room.close()` resolves', async () => {
   const { team, ada, room } = await joinGame()
-  const game = await ada.run(() => team.sdk.openDocument(room))
+  const game = await ada.run(() => team.sdk.openDocument(room).ready)
 
   await ada.run(() => {
     game.doc.getMap('scores').set('ada', 1)
@@ -63,8 +63,8 @@ it('has stored its last edit at the edge when `room.close()` resolves', async ()
   ada.crash()
 
   const bob = await team.device('bob').open()
-  const bobs = await bob.run((waypost) =>
-    team.sdk.openDocument(waypost, { room: 'game' }, PASSWORD),
+  const bobs = await bob.run(
+    (waypost) => team.sdk.openDocument(waypost.room('game'), PASSWORD).ready,
   )
   await bob.run(() => bobs.sync())
   expect(bobs.doc.getMap('scores').get('ada')).toBe(1)

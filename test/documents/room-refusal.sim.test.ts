@@ -14,7 +14,7 @@ const addCard = (tab: Tab, board: SharedDocument, card: string) =>
 it('has no role while the room refuses the user, and keeps the edits until it returns', async () => {
   const team = await startTeam()
   const openBoard = (tab: Tab) =>
-    tab.run((waypost) => team.sdk.openDocument(waypost, { room: 'board' }, PASSWORD))
+    tab.run((waypost) => team.sdk.openDocument(waypost.room('board'), PASSWORD).ready)
 
   const device = team.device('dee')
   const access = { rooms: ['board'] }
@@ -54,8 +54,8 @@ it('goes on reporting where the edits are after a removal, until it is closed', 
   const team = await startTeam()
   const access = { rooms: ['board'] }
   const tab = await team.device('dee').open({ access })
-  const board = await tab.run((waypost) =>
-    team.sdk.openDocument(waypost, { room: 'board' }, PASSWORD),
+  const board = await tab.run(
+    (waypost) => team.sdk.openDocument(waypost.room('board'), PASSWORD).ready,
   )
   await tab.run(() => board.sync())
 
@@ -96,7 +96,7 @@ async function editWhileServerAnswers(failureStatus: number) {
       ? team.token({ userId: 'dee' })
       : (new FakeResponse('', server) as unknown as Response)
   const openBoard = (tab: Tab) =>
-    tab.run((waypost) => team.sdk.openDocument(waypost, { room: 'board' }, PASSWORD))
+    tab.run((waypost) => team.sdk.openDocument(waypost.room('board'), PASSWORD).ready)
 
   const tab = await team.device('dee').open({ token })
   const board = await openBoard(tab)
@@ -147,9 +147,10 @@ it("does not sign out over a refused user's edits, which `discardUnsent()` drops
 it('keeps the edits of a removed member of a shared document in the same way', async () => {
   const team = await startTeam()
   const [ada, bob] = [await team.device('ada').open(), await team.device('bob').open()]
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   const addBob = () => ada.run(() => notes.members.add({ userId: 'bob' }, 'write'))
-  const openCopy = (tab: Tab) => tab.run((waypost) => team.sdk.openDocument(waypost, notes.url))
+  const openCopy = (tab: Tab) =>
+    tab.run((waypost) => team.sdk.openPrivateDocument(waypost, notes.url).ready)
 
   await addBob()
   const copy = await openCopy(bob)
@@ -168,9 +169,10 @@ it('keeps the edits of a removed member of a shared document in the same way', a
 it('gives a removed member of a shared document no role after a reload, until it returns', async () => {
   const team = await startTeam()
   const ada = await team.device('ada').open()
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   const addBob = () => ada.run(() => notes.members.add({ userId: 'bob' }, 'write'))
-  const openCopy = (tab: Tab) => tab.run((waypost) => team.sdk.openDocument(waypost, notes.url))
+  const openCopy = (tab: Tab) =>
+    tab.run((waypost) => team.sdk.openPrivateDocument(waypost, notes.url).ready)
 
   let bob = await team.device('bob').open()
   await addBob()

@@ -8,7 +8,7 @@ import {
   dismissDocument,
   type ListedDocument,
   listDocuments,
-  openDocument,
+  openPrivateDocument,
   type SharedDocument,
   watchDocuments,
 } from '../../client/documents/index.ts'
@@ -47,20 +47,22 @@ function watched(waypost: ReadyWaypost) {
 it('a user who was offline opens a shared document on a new device, after a key rotation and while the admin is offline', async () => {
   const [ada, bob, cy] = await Promise.all([user('ada'), user('bob'), user('cy')])
   await bob.client.close()
-  const spec = await openDocument(ada.client, 'spec', { initial })
+  const spec = await openPrivateDocument(ada.client, 'spec', { initial }).ready
   await spec.members.add({ userId: bob.userId }, 'write')
   expect(roles(spec).at(-1)).toEqual([bob.userId, 'write'])
   await spec.members.add(cy.client.id, 'read')
   expect(summary(await listDocuments(cy.client))).toEqual([['spec', ada.userId]])
   await spec.members.remove({ userId: cy.userId })
   expect(await listDocuments(cy.client)).toEqual([])
-  await expect(openDocument(cy.client, spec.url)).rejects.toMatchObject({ code: 'not-allowed' })
+  await expect(openPrivateDocument(cy.client, spec.url).ready).rejects.toMatchObject({
+    code: 'not-allowed',
+  })
   body(spec).insert(0, 'new ')
   await saved(spec)
   await ada.client.close()
 
   const phone = await open(bob.userId, 2)
-  const own = await openDocument(phone, 'spec')
+  const own = await openPrivateDocument(phone, 'spec').ready
   await backgroundSync(phone)
   const [shared, listedOwn] = await listDocuments(phone)
   expect(shared).toEqual({
@@ -74,7 +76,7 @@ it('a user who was offline opens a shared document on a new device, after a key 
 
   expect(listedOwn).toMatchObject({ id: own.id, name: 'spec', sharedBy: undefined })
   expect(await getFeatureHost(phone, 'documents').storage.list(`roster/${spec.id}`)).toEqual([])
-  const copy = await openDocument(phone, spec.url)
+  const copy = await openPrivateDocument(phone, spec.url).ready
   await shows(copy, 'new plan')
   await expect
     .poll(() => roles(copy))
@@ -96,16 +98,16 @@ it('a user who was offline opens a shared document on a new device, after a key 
     ['spec', ada.userId],
     ['spec', undefined],
   ])
-  await shows(await openDocument(tablet, spec.url), 'our new plan')
+  await shows(await openPrivateDocument(tablet, spec.url).ready, 'our new plan')
 })
 
 it('refuses to dismiss an opened document, which `listed: false` takes off the list instead', async () => {
   const { client } = await user('ada')
-  const spec = await openDocument(client, 'spec', { initial })
+  const spec = await openPrivateDocument(client, 'spec', { initial }).ready
   await expect.poll(() => listDocuments(client)).toHaveLength(1)
   await expect(dismissDocument(client, spec.url)).rejects.toMatchObject({ code: 'not-found' })
   await spec.close()
-  await (await openDocument(client, spec.url, { listed: false })).close()
+  await (await openPrivateDocument(client, spec.url, { listed: false }).ready).close()
   await expect.poll(() => listDocuments(client)).toEqual([])
 })
 
@@ -114,7 +116,7 @@ it('a watched list follows shares, dismissals, other devices, removals and a sec
   const [laptop, phone] = [watched(bob.client), watched(await open(bob.userId, 2))]
   const both = (list: unknown[]) => expect.poll(() => [laptop(), phone()]).toEqual([list, list])
   await both([])
-  const spec = await openDocument(ada.client, 'spec', { initial })
+  const spec = await openPrivateDocument(ada.client, 'spec', { initial }).ready
   const add = () => spec.members.add({ userId: bob.userId }, 'write')
   await add()
   await both([['spec', ada.userId]])
@@ -123,7 +125,7 @@ it('a watched list follows shares, dismissals, other devices, removals and a sec
   await add()
   await both([['spec', ada.userId]])
 
-  const copy = await openDocument(bob.client, spec.url)
+  const copy = await openPrivateDocument(bob.client, spec.url).ready
   await expect
     .poll(() => roles(copy))
     .toEqual([
@@ -142,8 +144,8 @@ it('a watched list follows shares, dismissals, other devices, removals and a sec
   body(spec).insert(0, 'new ')
   await add()
   await both([['spec', ada.userId]])
-  await shows(await openDocument(bob.client, spec.url), 'new plan')
-  await openDocument(bob.client, 'diary')
+  await shows(await openPrivateDocument(bob.client, spec.url).ready, 'new plan')
+  await openPrivateDocument(bob.client, 'diary').ready
   await both([
     ['diary', undefined],
     ['spec', ada.userId],
@@ -152,9 +154,9 @@ it('a watched list follows shares, dismissals, other devices, removals and a sec
 
 it('adding a member again changes its role, and a demotion changes the keys but keeps its earlier edits', async () => {
   const [ada, bob, cy] = await Promise.all([user('ada'), user('bob'), user('cy')])
-  const spec = await openDocument(ada.client, 'spec')
+  const spec = await openPrivateDocument(ada.client, 'spec').ready
   await spec.members.add({ userId: bob.userId }, 'admin')
-  const copy = await openDocument(bob.client, spec.url)
+  const copy = await openPrivateDocument(bob.client, spec.url).ready
   await copy.members.add({ userId: cy.userId }, 'read')
   expect(summary(await listDocuments(cy.client))).toEqual([['spec', bob.userId]])
   const link = await copy.members.invite('admin')
@@ -168,15 +170,15 @@ it('adding a member again changes its role, and a demotion changes the keys but 
   await expect(copy.members.add({ userId: cy.userId }, 'write')).rejects.toMatchObject({
     code: 'not-allowed',
   })
-  await expect(openDocument((await user('dan')).client, link)).rejects.toMatchObject({
+  await expect(openPrivateDocument((await user('dan')).client, link).ready).rejects.toMatchObject({
     code: 'not-allowed',
   })
-  const reader = await openDocument(cy.client, spec.url)
+  const reader = await openPrivateDocument(cy.client, spec.url).ready
   await shows(reader, 'kept')
 
   await spec.members.add({ userId: bob.userId }, 'write')
   await expect.poll(() => copy.error?.code).toBe('discarded')
-  body(await openDocument(bob.client, spec.url)).insert(0, 'still ')
+  body(await openPrivateDocument(bob.client, spec.url).ready).insert(0, 'still ')
   await shows(reader, 'still kept')
   await expect(spec.members.add({ userId: ada.userId }, 'read')).rejects.toMatchObject({
     code: 'not-allowed',
@@ -190,8 +192,8 @@ it('adding a member again changes its role, and a demotion changes the keys but 
 
 it("the edge takes a share only from an admin and for a member, and lets nobody delete another user's share", async () => {
   const [ada, bob, eve] = await Promise.all([user('ada'), user('bob'), user('eve')])
-  const spec = await openDocument(ada.client, 'spec')
-  const trap = await openDocument(eve.client, 'trap')
+  const spec = await openPrivateDocument(ada.client, 'spec').ready
+  const trap = await openPrivateDocument(eve.client, 'trap').ready
   await spec.members.add({ userId: bob.userId }, 'write')
   await spec.members.add({ userId: eve.userId }, 'write')
   await synced(trap)
@@ -213,11 +215,13 @@ it("the edge takes a share only from an admin and for a member, and lets nobody 
 
 it('a token that allows no documents still lists them', async () => {
   const [ada, bob] = await Promise.all([user('ada'), user('bob')])
-  const spec = await openDocument(ada.client, 'spec')
+  const spec = await openPrivateDocument(ada.client, 'spec').ready
   await spec.members.add({ userId: bob.userId }, 'write')
   const phone = await open(bob.userId, 2, { access: { documents: [] } })
   expect(summary(await listDocuments(phone))).toEqual([['spec', ada.userId]])
-  await expect(openDocument(phone, spec.url)).rejects.toThrow('the user may not open this document')
+  await expect(openPrivateDocument(phone, spec.url).ready).rejects.toThrow(
+    'the user may not open this document',
+  )
 })
 
 it.each(['at once', 'offline'])(
@@ -231,7 +235,7 @@ it.each(['at once', 'offline'])(
     }
 
     const copies = await Promise.all(
-      devices.map((device) => openDocument(device, 'spec', { initial })),
+      devices.map((device) => openPrivateDocument(device, 'spec', { initial }).ready),
     )
     for (const copy of copies) {
       body(copy).insert(4, '!')
@@ -250,6 +254,6 @@ it.each(['at once', 'offline'])(
     }
 
     await Promise.all(copies.map((copy) => saved(copy)))
-    await shows(await openDocument(await open(ada, 3), 'spec', { initial }), '!!')
+    await shows(await openPrivateDocument(await open(ada, 3), 'spec', { initial }).ready, '!!')
   },
 )

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { derivePrivateAccess } from '../../client/documents/document-access.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -48,16 +48,16 @@ it('lets the server grant one document, make it read-only and revoke it while an
     readOnly: grants.get(id) === 'read' ? [id] : [],
   })
   const [ada, bob] = await Promise.all([client(withAccess({})), client(server(accessTo))])
-  const spec = await openDocument(ada, 'spec')
-  const bobsSpec = await openDocument(bob, await spec.members.invite('write'))
-  const diary = await openDocument(bob, 'diary')
+  const spec = await openPrivateDocument(ada, 'spec').ready
+  const bobsSpec = await openPrivateDocument(bob, await spec.members.invite('write')).ready
+  const diary = await openPrivateDocument(bob, 'diary').ready
   expect(bobsSpec.id).toBe(spec.id)
   body(bobsSpec).insert(0, 'granted')
   await saved(bobsSpec)
   await bobsSpec.close()
 
   grants.set(spec.id, 'read')
-  const readOnly = await openDocument(bob, spec.url)
+  const readOnly = await openPrivateDocument(bob, spec.url).ready
   body(readOnly).insert(0, 'NO ')
   await expect.poll(() => readOnly.error?.code).toBe('read-only')
 

@@ -17,7 +17,9 @@ export const typists: LongRun = {
       const [admin] = members
       const url = await admin?.tab.run(() => admin.notes.members.invite('write'))
       const tab = await team.device(`typist-${members.length}`).open()
-      const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, url ?? 'notes'))
+      const notes = await tab.run(
+        (waypost) => team.sdk.openPrivateDocument(waypost, url ?? 'notes').ready,
+      )
       members.push({ tab, notes })
     }
 

@@ -4,7 +4,7 @@
 
 import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
 import { requireDht } from '../../client/dht/index.ts'
-import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument, type SharedDocument } from '../../client/documents/index.ts'
 import {
   type ByteStream,
   type IncomingFile,
@@ -198,7 +198,7 @@ export class Workload {
 
   /** Creates a document, makes these users its members, and returns its URL. */
   async shareDocument(userIds: readonly string[]): Promise<string> {
-    const document = await openDocument(this.#waypost, 'plan')
+    const document = await openPrivateDocument(this.#waypost, 'plan').ready
     for (const userId of userIds) {
       await document.members.add({ userId }, 'write')
     }
@@ -541,11 +541,11 @@ export class Workload {
   }
 
   async #openDocument(url: string | undefined): Promise<undefined> {
-    const document = await openDocument(
+    const document = await openPrivateDocument(
       this.#waypost,
       url ?? 'plan',
       url ? {} : { password: 'correct horse' },
-    )
+    ).ready
 
     this.#document = document
     this.recordContent('device')
@@ -605,7 +605,7 @@ export class Workload {
     const open = this.#random.pick<() => Promise<{ close(): Promise<void> }>>([
       () => this.#waypost.room('side', { signal, presence: { name: this.#options.name } }).ready,
       () => openTopic(this.#waypost, 'side', { signal }).ready,
-      () => openDocument(this.#waypost, 'side', { signal }),
+      () => openPrivateDocument(this.#waypost, 'side', { signal }).ready,
     ])
 
     const opened = await open()

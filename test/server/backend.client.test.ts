@@ -3,7 +3,7 @@
 import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { PrekeyPublisher } from '../../client/mail/prekeys.ts'
 import {
@@ -109,7 +109,7 @@ describe('users who have never logged in', () => {
     await backend.addUsers([bob, ada.userId as string])
     await backend.addUsers([bob])
     await write()
-    const notes = await openDocument(ada, 'notes')
+    const notes = await openPrivateDocument(ada, 'notes').ready
     notes.doc.getText().insert(0, 'welcome')
     await notes.members.add({ userId: bob }, 'write')
     await notes.sync()
@@ -117,7 +117,7 @@ describe('users who have never logged in', () => {
 
     const waypost = await logIn(bob)
     const inbox = inboxOf(waypost)
-    const shared = await openDocument(waypost, notes.url)
+    const shared = await openPrivateDocument(waypost, notes.url).ready
     await expect.poll(() => shared.doc.getText().toString()).toBe('welcome')
     await expect.poll(() => inbox).toEqual([{ message: 'Hi', from: ada.userId }])
   })
@@ -136,7 +136,7 @@ describe('users who have never logged in', () => {
         ada.channel('alerts').send(text, { to: { userId } })
 
       await Promise.all([write('one', bob), write('two', bob)])
-      const notes = await openDocument(ada, 'notes')
+      const notes = await openPrivateDocument(ada, 'notes').ready
       await notes.members.add({ userId: carol }, 'write')
 
       expect(await codeOf(write('Hi', newUser('stranger')))).toBe('user-unknown')
@@ -145,7 +145,8 @@ describe('users who have never logged in', () => {
 
       const inbox = inboxOf(await (await logIn(bob)).connect())
       await expect.poll(() => inbox.map(({ message }) => message)).toEqual(['one', 'two'])
-      const shared = await openDocument(await (await logIn(carol)).connect(), notes.url)
+      const shared = await openPrivateDocument(await (await logIn(carol)).connect(), notes.url)
+        .ready
       expect(shared.role).toBe('write')
     },
   )

@@ -1,7 +1,7 @@
 // Tests `backend.eraseUser()`. The route's access rule is in route-access.edge.test.ts.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openPrivateDocument } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createBackend, createToken } from '../../client/server/index.ts'
 import { listDevices, replaceIdentity } from '../../client/users.ts'
@@ -41,7 +41,7 @@ it("ends a user's access, and erases their devices, mail, list of documents and 
 
   const [room] = await Promise.all([ada.room('acme/hall').ready, eve.room('acme/hall').ready])
   await expect.poll(() => room.peers.length).toBe(1)
-  await (await openDocument(eve, 'notes')).sync()
+  await (await openPrivateDocument(eve, 'notes').ready).sync()
   expect(await listDocuments(eve)).toHaveLength(1)
   await ada.channel('dm').send('payslip', { to: { userId: eveId } })
   await ada.channel('dm').send('hello', { to: { userId: eveId } })

@@ -73,7 +73,7 @@ describe('access that returns', () => {
 
   it('is announced for each of the rooms and documents that were refused', async () => {
     const { waypost, onAccess, changeAccess } = await openRefusedPage()
-    expect(await codeOf(openDocument(waypost, { room: 'acme/notes' }))).toBe('not-allowed')
+    expect(await codeOf(openDocument(waypost.room('acme/notes')).ready)).toBe('not-allowed')
 
     await changeAccess({ rooms: ['acme/board'] })
     await expect.poll(() => onAccess).toHaveBeenCalledOnce()
@@ -161,7 +161,7 @@ describe('a waiting room', () => {
 
   it("is not entered for a room's document by a user without other documents", async () => {
     const { waypost } = await openPage({ documents: [], rights: ['join', 'send'] })
-    const board = await openDocument(waypost, { room: 'acme/own-board' })
+    const board = await openDocument(waypost.room('acme/own-board')).ready
 
     await expect.poll(() => board.state).toBe('connected')
     expect(getWaitingRoom(waypost)).toBeUndefined()

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachments } from '../../client/attachments.ts'
 import { openDht } from '../../client/dht.ts'
-import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openDocument, openPrivateDocument } from '../../client/documents/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { type Access, createBackend } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
@@ -112,7 +112,7 @@ it('creates no object for a network that no token names', async () => {
 
   const eve = await enter('invented', { network: 'globex', userId: 'eve' })
   expect(await codeOf(eve.room('lobby').ready)).toBe('not-allowed')
-  expect(await codeOf(openDocument(eve, { room: 'lobby' }).then((copy) => copy.sync()))).toBe(
+  expect(await codeOf(openDocument(eve.room('lobby')).ready.then((copy) => copy.sync()))).toBe(
     'not-allowed',
   )
 
@@ -140,7 +140,7 @@ it.each<[string, Access]>([
   const eve = await enter('acme', access)
   const attempts = [
     eve.room('lobby').ready,
-    openDocument(eve, { room: 'lobby' }).then((copy) => copy.sync()),
+    openDocument(eve.room('lobby')).ready.then((copy) => copy.sync()),
     openTopic(eve, 'news').ready,
     findUser(eve, 'ada'),
     attachments.upload(eve, new Blob(['x'])),
@@ -165,9 +165,9 @@ it("keeps a customer's users from being found, written to or shared with by anot
   await bob.channel('direct').send('Hello', { to })
   await expect.poll(() => inbox).toEqual(['Hello'])
 
-  const bait = await openDocument(eve, 'Salaries 2027')
+  const bait = await openPrivateDocument(eve, 'Salaries 2027').ready
   expect(await codeOf(bait.members.add(to, 'write'))).toBe('user-unknown')
-  await (await openDocument(bob, 'Agenda')).members.add(to, 'write')
+  await (await openPrivateDocument(bob, 'Agenda').ready).members.add(to, 'write')
   const listNames = async () => (await listDocuments(ada)).map(({ name }) => name)
   await expect.poll(listNames).toEqual(['Agenda'])
 })
@@ -175,9 +175,9 @@ it("keeps a customer's users from being found, written to or shared with by anot
 it('leaves a user who moves nothing of her former customer, not even on her own device', async () => {
   app.customerOf.set('mia', 'acme')
   const [bob, before] = await Promise.all([logIn('bob'), openPage('mia')])
-  const plan = await openDocument(bob, 'plan')
+  const plan = await openPrivateDocument(bob, 'plan').ready
   await plan.members.add({ userId: 'mia' }, 'write')
-  const handbook = await openDocument(before.waypost, 'handbook')
+  const handbook = await openPrivateDocument(before.waypost, 'handbook').ready
   handbook.doc.getText().insert(0, 'Made for Acme')
   await handbook.members.add({ userId: 'bob' }, 'write')
   await handbook.sync()
@@ -193,9 +193,11 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
   expect(await codeOf(findUser(mia, 'bob'))).toBe('user-unknown')
   expect(mia.id).not.toBe(before.waypost.id)
   expect(await listDocuments(mia)).toEqual([])
-  await expect(openDocument(mia, plan.url).then((copy) => copy.sync())).rejects.toThrow()
+  await expect(
+    openPrivateDocument(mia, plan.url).ready.then((copy) => copy.sync()),
+  ).rejects.toThrow()
 
-  const ownHandbook = await openDocument(mia, 'handbook')
+  const ownHandbook = await openPrivateDocument(mia, 'handbook').ready
   await ownHandbook.sync()
   expect(ownHandbook.doc.getText().toString()).toBe('')
   await ownHandbook.delete()
@@ -204,7 +206,7 @@ it('leaves a user who moves nothing of her former customer, not even on her own 
   await before.waypost.signOut({ discardUnsent: true })
   await (await logIn('mia')).room('lobby').ready
 
-  const bobsCopy = await openDocument(bob, handbook.url)
+  const bobsCopy = await openPrivateDocument(bob, handbook.url).ready
   await bobsCopy.sync()
   expect(bobsCopy.doc.getText().toString()).toBe('Made for Acme')
 })

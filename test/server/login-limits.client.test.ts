@@ -4,7 +4,7 @@
 import { hash, randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/index.ts'
-import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openPrivateDocument } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import { requestDirectory } from '../../client/users/requests.ts'
@@ -98,14 +98,14 @@ async function drainAccount(userId: string): Promise<Browser> {
 
 it('removes members without any budget or reserve', async () => {
   const admin = await (await loggedIn('dan')).connect()
-  const plan = await openDocument(admin, 'plan')
+  const plan = await openPrivateDocument(admin, 'plan').ready
   const userIds = ['fay', 'gus', 'hal', 'ivy']
   for (const userId of userIds) {
     const member = await (await loggedIn(userId)).connect()
     await getUsers(member).enrolUnlessListed()
     await plan.members.add({ userId }, 'write')
 
-    const copy = await openDocument(member, plan.url)
+    const copy = await openPrivateDocument(member, plan.url).ready
     for (const letter of userId) {
       copy.doc.getText().insert(0, letter)
       await copy.sync()
@@ -133,7 +133,7 @@ it('removes members without any budget or reserve', async () => {
 
 it('replaces the identity from a new device after a thief has emptied every reserve', async () => {
   const phone = await (await loggedIn('ada')).connect()
-  const notes = await openDocument(phone, 'notes')
+  const notes = await openPrivateDocument(phone, 'notes').ready
   notes.doc.getText().insert(0, 'private')
   await notes.sync()
   await listDocuments(phone) // This uploads the list, in which the laptop finds the document.
@@ -160,7 +160,7 @@ it('replaces the identity from a new device after a thief has emptied every rese
   expect([lost, unrotated]).toEqual([[], []])
 
   const ada = await laptop.connect()
-  const moved = await openDocument(ada, 'notes')
+  const moved = await openPrivateDocument(ada, 'notes').ready
   await moved.sync()
   expect([ada.id, moved.doc.getText().toString()]).toEqual([id, 'private'])
   expect(await codeOf(stolen.connect())).toBe('signed-out')

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { moveDocuments } from '../../client/document-mover.ts'
-import { openDocument, undeleteDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
@@ -32,14 +32,14 @@ afterAll(() => edge.stop())
 const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)
 
 async function writeNotes(waypost: ReadyWaypost): Promise<void> {
-  const notes = await openDocument(waypost, 'notes')
+  const notes = await openPrivateDocument(waypost, 'notes').ready
   notes.doc.getText().insert(0, 'the plan')
   await notes.sync()
   await notes.close()
 }
 
 async function readNotes(waypost: ReadyWaypost): Promise<string> {
-  const notes = await openDocument(waypost, 'notes')
+  const notes = await openPrivateDocument(waypost, 'notes').ready
   await notes.sync()
   return notes.doc.getText().toString()
 }
@@ -67,7 +67,7 @@ it('recovers from a thief who keeps its login until the last moment, and ignores
   const [ada, thief] = [await laptop.connect(), await stolen.connect()]
   const bob = await (await loggedIn(newUser('bob'))).connect()
   await writeNotes(ada)
-  await (await openDocument(thief, 'notes')).delete()
+  await (await openPrivateDocument(thief, 'notes').ready).delete()
 
   // This socket has a token that is newer than the removal's, and never answers the edge.
   const issuedAt = new Date(Date.now() + 30_000)

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { type LoggedInWaypost } from '../../client/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import {
@@ -37,7 +37,7 @@ describe('a page load', () => {
 
     for (const _load of ['first', 'second']) {
       const waypost = await browser.connect()
-      const opening = ['a', 'b', 'c'].map((name) => openDocument(waypost, name))
+      const opening = ['a', 'b', 'c'].map((name) => openPrivateDocument(waypost, name).ready)
       await waypost.room('acme/board').ready
       await Promise.all((await Promise.all(opening)).map((document) => document.sync()))
       await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
@@ -309,7 +309,7 @@ describe('ending a login', () => {
     const browser = await loggedIn(newUser())
     const waypost = await browser.connect()
     await waypost.room('acme/board').ready
-    const notes = await openDocument(waypost, 'notes')
+    const notes = await openPrivateDocument(waypost, 'notes').ready
     await notes.sync()
     const spy = vi.spyOn(globalThis, 'fetch')
     onTestFinished(() => spy.mockRestore())

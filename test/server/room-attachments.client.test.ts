@@ -23,11 +23,13 @@ const visitor = (access: Access) => openClient(edge.url, withAccess({ documents:
 it('follow the access to the room', async () => {
   const room = `acme/${newRoom()} ?&%#`
   const ada = await visitor({ rooms: ['acme/*'] })
-  const attachment = await (await openDocument(await ada.room(room).ready)).attach(photo)
+  const attachment = await (await openDocument(await ada.room(room).ready).ready).attach(photo)
 
   const reader = await visitor({ readOnly: ['acme/*'] })
   expect(await (await attachments.download(reader, attachment)).text()).toBe('a photo')
-  expect(await codeOf((await openDocument(reader, { room })).detach(attachment))).toBe('read-only')
+  expect(await codeOf((await openDocument(reader.room(room)).ready).detach(attachment))).toBe(
+    'read-only',
+  )
 
   const outsider = await visitor({ rooms: ['other'], documents: ['*'] })
   const { room: _, ...withoutRoom } = attachment
@@ -35,7 +37,7 @@ it('follow the access to the room', async () => {
   const codes = references.map((reference) => codeOf(attachments.download(outsider, reference)))
   expect(await Promise.all(codes)).toEqual(['not-allowed', 'not-found', 'not-found'])
 
-  await (await openDocument(await visitor({}), { room })).detach(attachment)
+  await (await openDocument((await visitor({})).room(room)).ready).detach(attachment)
   expect(await codeOf(attachments.download(reader, attachment))).toBe('not-found')
 })
 
@@ -43,9 +45,9 @@ it('stay usable for the others when a revocation rotates the keys', async () => 
   const [room, userId] = [newRoom(), newUser('mallory')]
   const token = await createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now() - 2_000) })
   const mallory = await openClient(edge.url, { token: () => token })
-  const stolen = await openDocument(mallory, { room })
+  const stolen = await openDocument(mallory.room(room)).ready
   const ada = await visitor({})
-  const board = await openDocument(ada, { room })
+  const board = await openDocument(ada.room(room)).ready
   const before = await board.attach(photo)
 
   await createBackend({ TOKEN_SECRET }, { edge: edge.url }).revoke(userId)
@@ -63,8 +65,8 @@ it('can be listed and deleted by the server, without their references', async ()
   const [room, userId] = [`acme/${newRoom()} ?&%#`, newUser('mallory')]
   const backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
   const [ada, mallory] = [await visitor({}), await visitor({ userId })]
-  const kept = await (await openDocument(ada, { room })).attach(photo)
-  const junk = await (await openDocument(mallory, { room })).attach(photo)
+  const kept = await (await openDocument(ada.room(room)).ready).attach(photo)
+  const junk = await (await openDocument(mallory.room(room)).ready).attach(photo)
   const expiring = await attachments.upload(mallory, photo)
 
   expect(await backend.listAttachments({ room })).toHaveLength(2)

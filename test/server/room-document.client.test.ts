@@ -9,7 +9,7 @@ import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openDocument, openPrivateDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { findRoomAccess } from '../../client/documents/room-document.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
@@ -61,7 +61,7 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   const initial = (doc: Y.Doc) => doc.getText('body').insert(0, 'agenda')
   const open = async (access: Access) => {
     const waypost = await visitor({ rooms: ['acme/*'], documents: [], ...access })
-    return openDocument(await waypost.room(name).ready, { initial })
+    return openDocument(await waypost.room(name).ready, { initial }).ready
   }
 
   const [ada, bob] = await Promise.all([open({ userId: 'ada' }), open({})])
@@ -85,12 +85,12 @@ it('belongs to everyone who may enter the room, with the role of their token', a
 it('gives neither key nor socket to a user whose token does not cover the room', async () => {
   const room = newRoom()
   const ada = await visitor({})
-  await openDocument(ada, { room })
+  await openDocument(ada.room(room)).ready
   const key = await keyOf(ada, room)
   const id = toBase64url(key.id)
 
   const outsider = { rooms: ['other'] }
-  expect(await codeOf(openDocument(await visitor(outsider), { room }))).toBe('not-allowed')
+  expect(await codeOf(openDocument((await visitor(outsider)).room(room)).ready)).toBe('not-allowed')
 
   const token = await createToken(TOKEN_SECRET, outsider)
   const path = `${id}?${new URLSearchParams({ room })}`
@@ -108,10 +108,10 @@ it('has a new key when a revocation resolves, and the others go on with the same
   const [room, userId] = [newRoom(), newUser('mallory')]
   const token = await createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now() - 2_000) })
   const mallory = await openClient(edge.url, { token: () => token })
-  const stolen = await openDocument(mallory, { room })
+  const stolen = await openDocument(mallory.room(room)).ready
   const oldKey = await keyOf(mallory, room)
-  const ada = await openDocument(await visitor({ userId: 'ada' }), { room })
-  const reader = await openDocument(await visitor({ readOnly: ['*'] }), { room })
+  const ada = await openDocument((await visitor({ userId: 'ada' })).room(room)).ready
+  const reader = await openDocument((await visitor({ readOnly: ['*'] })).room(room)).ready
   expect(await answerTo(oldKey, room)).toBe('content')
 
   body(ada).insert(0, 'before')
@@ -129,10 +129,10 @@ it('has a new key when a revocation resolves, and the others go on with the same
 
 it('reports no error if the client closes while it asks for the next key', async () => {
   const [room, userId] = [newRoom(), newUser('mallory')]
-  const mallory = await openDocument(await visitor({ userId }), { room })
+  const mallory = await openDocument((await visitor({ userId })).room(room)).ready
   await mallory.close()
   const waypost = await visitor({ userId: newUser('ada') })
-  const board = await openDocument(waypost, { room })
+  const board = await openDocument(waypost.room(room)).ready
   await board.sync()
 
   const reportError = vi.fn()
@@ -167,7 +167,9 @@ it('reports no error if the client closes while it asks for the next key', async
 it('does not give the next key to a request that was admitted before the revocation', async () => {
   const [room, userId] = [newRoom(), newUser('mallory')]
   const token = await createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now() - 2_000) })
-  await (await openDocument(await openClient(edge.url, { token: () => token }), { room })).close()
+  await (
+    await openDocument((await openClient(edge.url, { token: () => token })).room(room)).ready
+  ).close()
 
   // The edge checks access before it reads the body, which the attacker holds back.
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>()
@@ -187,15 +189,15 @@ it('does not give the next key to a request that was admitted before the revocat
 
 it('keeps its attachments readable after a rotation, but only for the room', async () => {
   const [room, userId] = [newRoom(), newUser('bob')]
-  const board = await openDocument(await visitor({ userId: 'ada' }), { room })
+  const board = await openDocument((await visitor({ userId: 'ada' })).room(room)).ready
   const photo = await board.attach(new Blob(['a photo']))
-  await (await openDocument(await visitor({ userId }), { room })).close()
+  await (await openDocument((await visitor({ userId })).room(room)).ready).close()
   await backend().revoke(userId)
   await board.sync()
   const later = await board.attach(new Blob(['another']))
 
   const reader = await visitor({ readOnly: ['*'] })
-  await openDocument(reader, { room })
+  await openDocument(reader.room(room)).ready
   expect(await (await download(reader, photo)).text()).toBe('a photo')
   expect(await (await download(reader, later)).text()).toBe('another')
   expect(await codeOf(download(await visitor({ rooms: [] }), photo))).toBe('not-allowed')
@@ -207,7 +209,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   const token = () =>
     createToken(TOKEN_SECRET, { userId, expiresAt: new Date(Date.now() + 2_000), ...access })
   const bob = await openClient(edge.url, { token })
-  const document = await openDocument(bob, { room })
+  const document = await openDocument(bob.room(room)).ready
   const writerKey = await keyOf(bob, room)
 
   access = { readOnly: [room] }
@@ -216,7 +218,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   expect(await answerTo(writerKey, room)).toBe('denied')
 
   const ada = await visitor({})
-  await openDocument(ada, { room })
+  await openDocument(ada.room(room)).ready
   const adasKey = await keyOf(ada, room)
   access = { rooms: [] }
   await expect.poll(() => document.error?.code, { timeout: 15_000 }).toBe('not-allowed')
@@ -227,7 +229,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
 it('reopens offline, asks for no key on a reload, and sends old edits in the background', async () => {
   const [room, ada] = [newRoom(), newUser('ada')]
   const first = await openUser(edge.url, ada)
-  const original = await openDocument(await first.room(room).ready)
+  const original = await openDocument(await first.room(room).ready).ready
   body(original).insert(0, 'online')
   await original.sync()
   await first.close()
@@ -237,18 +239,18 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   const reloaded = await openUser(edge.url, ada)
   const [listed] = await listDocuments(reloaded)
   expect(listed).toMatchObject({ name: room, room, url: original.url })
-  await (await openDocument(reloaded, original.url)).sync()
+  await (await openPrivateDocument(reloaded, original.url).ready).sync()
   await reloaded.close()
   expect(requests.mock.calls.filter(([url]) => /\/document\?/.test(String(url)))).toEqual([])
 
   const offline = await openUser(edge.url, ada, 1, withOutage)
-  const copy = await openDocument(offline, { room })
+  const copy = await openDocument(offline.room(room)).ready
   expect([text(copy), copy.role]).toEqual(['online', 'write'])
   body(copy).insert(0, 'offline, ')
   await offline.close()
 
   for (const userId of [newUser(), newUser()]) {
-    await openDocument(await visitor({ userId }), { room })
+    await openDocument((await visitor({ userId })).room(room)).ready
     await backend().revoke(userId)
   }
 
@@ -256,7 +258,7 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   await syncClosedDocuments(OpenDocuments.of(getFeatureHost(back, 'documents')), {
     isRefresh: true,
   })
-  await shows(await openDocument(await visitor({}), { room }), 'offline, online')
+  await shows(await openDocument((await visitor({})).room(room)).ready, 'offline, online')
 })
 
 it("syncs over the room's direct links while the edge is down", async () => {
@@ -270,7 +272,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
     })
 
     onTestFinished(() => closeDiscarding(waypost))
-    return { waypost, document: await openDocument(await waypost.room(name).ready) }
+    return { waypost, document: await openDocument(await waypost.room(name).ready).ready }
   }
 
   const [writer, reader] = [await open({}), await open({ readOnly: [name] })]
@@ -289,28 +291,28 @@ it("syncs over the room's direct links while the edge is down", async () => {
 it("takes its key from the room's password, also where there are tokens", async () => {
   const [name, password] = [newRoom(), crypto.randomUUID()]
   for (const connectTo of [() => openClient(openEdge.url), () => visitor({ documents: [] })]) {
-    const first = await openDocument(await (await connectTo()).room(name, { password }).ready)
+    const first = await openDocument(await (await connectTo()).room(name, { password }).ready).ready
     body(first).insert(0, 'secret')
     await first.sync()
 
-    const second = await openDocument(await connectTo(), { room: name }, { password })
+    const second = await openDocument((await connectTo()).room(name, { password })).ready
     await shows(second, 'secret')
     expect(second.role).toBe('write')
   }
 
-  expect(text(await openDocument(await visitor({}), { room: name }))).toBe('')
+  expect(text(await openDocument((await visitor({})).room(name)).ready)).toBe('')
 })
 
 it('says what is missing in a room with neither a password nor tokens', async () => {
   const room = await (await openClient(openEdge.url)).room(newRoom()).ready
-  await expect(openDocument(room)).rejects.toMatchObject({
+  await expect(openDocument(room).ready).rejects.toMatchObject({
     code: 'not-allowed',
     message: expect.stringContaining('neither a password nor tokens'),
     hint: expect.stringContaining('password'),
   })
 
   await room.close()
-  expect(await codeOf(openDocument(room))).toBe('closed')
+  expect(await codeOf(openDocument(room).ready)).toBe('closed')
 })
 
 it('keeps the document and the record of its holders when TOKEN_SECRET is replaced', async () => {
@@ -318,7 +320,7 @@ it('keeps the document and the record of its holders when TOKEN_SECRET is replac
   onTestFinished(() => own.stop())
   const [room, userId] = [newRoom(), newUser('mallory')]
   const mallory = await openClient(own.url, withAccess({ userId }))
-  const before = await openDocument(mallory, { room })
+  const before = await openDocument(mallory.room(room)).ready
   body(before).insert(0, 'kept')
   await before.sync()
   const oldKey = await keyOf(mallory, room)
@@ -331,14 +333,14 @@ it('keeps the document and the record of its holders when TOKEN_SECRET is replac
   await server.editDocument(room, (doc) => doc.getText('body').insert(4, ' and edited'))
 
   const ada = await openClient(own.url, { token: () => createToken(secrets.TOKEN_SECRET, {}) })
-  expect(text(await openDocument(ada, { room }))).toBe('kept and edited')
+  expect(text(await openDocument(ada.room(room)).ready)).toBe('kept and edited')
   expect((await keyOf(ada, room)).self.id).not.toEqual(oldKey.self.id)
   await ada.close()
 })
 
 it('lets the server read and restore the version from before a writer erased it', async () => {
   const room = newRoom()
-  const board = await openDocument(await visitor({}), { room })
+  const board = await openDocument((await visitor({})).room(room)).ready
   body(board).insert(0, 'the plan')
   await board.sync()
   const at = new Date()
@@ -355,11 +357,11 @@ it('lets the server read and restore the version from before a writer erased it'
 it('lets the server delete it, and bring it back without a user who was revoked meanwhile', async () => {
   const [room, userId] = [newRoom(), newUser('mallory')]
   const [ada, mallory] = [await visitor({}), await visitor({ userId })]
-  const board = await openDocument(ada, { room })
+  const board = await openDocument(ada.room(room)).ready
   body(board).insert(0, 'the plan')
   await board.sync()
   const photo = await board.attach(new Blob(['a photo']))
-  await (await openDocument(mallory, { room })).close()
+  await (await openDocument(mallory.room(room)).ready).close()
   const oldKey = await keyOf(mallory, room)
 
   await backend().deleteDocument(room)
@@ -367,7 +369,7 @@ it('lets the server delete it, and bring it back without a user who was revoked 
   await expect.poll(() => board.error?.code).toBe('deleted')
 
   for (const waypost of [ada, await visitor({}), await visitor({ readOnly: ['*'] })]) {
-    expect(await codeOf(openDocument(waypost, { room }))).toBe('deleted')
+    expect(await codeOf(openDocument(waypost.room(room)).ready)).toBe('deleted')
   }
 
   expect(await codeOf(backend().readDocument(room))).toBe('deleted')
@@ -375,7 +377,7 @@ it('lets the server delete it, and bring it back without a user who was revoked 
 
   await backend().restoreDocument(room)
   expect(await answerTo(oldKey, room)).toBe('denied')
-  await shows(await openDocument(ada, { room }), 'the plan')
+  await shows(await openDocument(ada.room(room)).ready, 'the plan')
   expect(await (await download(ada, photo)).text()).toBe('a photo')
   expect((await backend().readDocument(room)).getText('body').toString()).toBe('the plan')
 })
@@ -403,7 +405,7 @@ it('keeps the document, and still revokes, after the backend has lost its storag
 
 it('lets the server read and edit whatever `version` the pages use', async () => {
   const room = newRoom()
-  const page = await openDocument(await visitor({}), { room }, { version: 3 })
+  const page = await openDocument((await visitor({})).room(room), { version: 3 }).ready
   body(page).insert(0, 'page')
   await page.sync()
 

@@ -80,7 +80,7 @@ it('compacts a log that only the server writes, and a page reads the result', as
   expect(updates.length).toBeLessThanOrEqual(5)
   expect(await cardsOf(room)).toEqual(cards)
 
-  const page = await openDocument(await openClient(edge.url, withAccess({})), { room })
+  const page = await openDocument((await openClient(edge.url, withAccess({}))).room(room)).ready
   await page.sync()
   expect(page.doc.getArray().toArray()).toEqual(cards)
 })

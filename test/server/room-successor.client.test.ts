@@ -23,25 +23,27 @@ it('says how to restore a deleted document for a week, and then starts an empty 
   const backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
   const [room, ada, away] = [newRoom(), await visitor(), await visitor()]
   await backend.editDocument(room, (doc) => doc.getText('body').insert(0, 'old'))
-  const board = await openDocument(ada, { room })
-  const copy = await openDocument(away, { room })
+  const board = await openDocument(ada.room(room)).ready
+  const copy = await openDocument(away.room(room)).ready
   await shows(copy, 'old')
   await copy.close()
 
   await backend.deleteDocument(room)
   await expect.poll(() => board.error?.code).toBe('deleted')
   const refusal = { code: 'deleted', hint: expect.stringContaining('restoreDocument') }
-  await expect(openDocument(ada, { room })).rejects.toMatchObject(refusal)
+  await expect(openDocument(ada.room(room)).ready).rejects.toMatchObject(refusal)
   await expect(backend.readDocument(room)).rejects.toMatchObject(refusal)
 
   await setWeekOver(true)
-  const next = await openDocument(ada, { room })
+  const next = await openDocument(ada.room(room)).ready
   expect(await codeOf(backend.restoreDocument(room))).toBe('deleted')
   body(next).insert(0, 'new')
   await next.sync()
 
-  expect(await codeOf(openDocument(away, { room }).then((old) => old.sync()))).toBe('deleted')
-  await shows(await openDocument(away, { room }), 'new')
+  expect(await codeOf(openDocument(away.room(room)).ready.then((old) => old.sync()))).toBe(
+    'deleted',
+  )
+  await shows(await openDocument(away.room(room)).ready, 'new')
   expect((await backend.readDocument(room)).getText('body').toString()).toBe('new')
 
   // The first document now looks as it would after a restore from a backup. Deleting makes the

@@ -8,7 +8,7 @@ import { gunzipSync } from 'node:zlib'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
 import { type Attachment, attachments } from '../../client/attachments.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { openDocument, openPrivateDocument } from '../../client/documents/index.ts'
 import { type ReadyWaypost, SERVER_USER_ID } from '../../client/index.ts'
 import { createBackend } from '../../client/server/index.ts'
 import { findUser, replaceIdentity } from '../../client/users.ts'
@@ -55,7 +55,7 @@ describe('a backup', () => {
     try {
       const browser = await logIn(edge, SECRETS, 'ada')
       const ada = await browser.connect()
-      const board = await openDocument(ada, { room: ROOM })
+      const board = await openDocument(ada.room(ROOM)).ready
       body(board).insert(0, 'the salaries')
       payslip = await board.attach(new Blob(['the payslip']))
       board.doc.getArray('files').push([payslip])
@@ -83,7 +83,7 @@ describe('a backup', () => {
     const edge = await restoreWith(NEW_SECRETS)
     const browser = await logIn(edge, NEW_SECRETS, 'invented')
     const thief = await browser.connect()
-    await expect(openDocument(thief, { room: ROOM })).rejects.toMatchObject({
+    await expect(openDocument(thief.room(ROOM)).ready).rejects.toMatchObject({
       message: expect.stringContaining('IDENTITY_SECRET'),
       hint: expect.stringContaining('Put the former value back'),
     })
@@ -91,7 +91,7 @@ describe('a backup', () => {
 
     // The thief owns this edge, and so can give its backend and its users new identities.
     await edge.restart(settings({ ...NEW_SECRETS, BACKEND_KEY_VERSION: 2 }))
-    const board = await openDocument(thief, { room: ROOM })
+    const board = await openDocument(thief.room(ROOM)).ready
     await board.sync()
     expect(text(board)).toBe('')
     // Only the reference in the document has the key of an attachment.
@@ -133,7 +133,7 @@ describe('a backup', () => {
     const bob = await browser.connect()
     const alerts = collectAlerts(bob)
 
-    await shows(await openDocument(bob, { room: ROOM }), 'the salaries')
+    await shows(await openDocument(bob.room(ROOM)).ready, 'the salaries')
     expect(await (await attachments.download(bob, payslip)).text()).toBe('the payslip')
     await expect.poll(() => alerts).toEqual([[SERVER_USER_ID, 'the bonus']])
   })
@@ -150,7 +150,7 @@ it("gives a user, the backend and a room's document other keys in each network",
     // The login must arrive at the same keys that the server has published for this user.
     await backend.addUsers(['admin'])
     const admin = await openClient(edge.url, { auth, directory: join(folder, network) })
-    const board = await openDocument(admin, { room: ROOM })
+    const board = await openDocument(admin.room(ROOM)).ready
 
     return [admin.id, (await findUser(admin, SERVER_USER_ID)).id, board.url]
   }
@@ -165,7 +165,7 @@ it('needs BACKEND_SECRET on an edge without IDENTITY_SECRET, and prefers it to t
   const edge = await startEdge({ TOKEN_SECRET })
   const browser = await logIn(edge, SECRETS, 'ada')
   const ada = await browser.connect()
-  await expect(openDocument(ada, { room: ROOM })).rejects.toThrow('BACKEND_SECRET')
+  await expect(openDocument(ada.room(ROOM)).ready).rejects.toThrow('BACKEND_SECRET')
   await expect(browser.backend.readDocument(ROOM)).rejects.toThrow('BACKEND_SECRET')
   await browser.backend.revoke('bob')
 
@@ -174,7 +174,7 @@ it('needs BACKEND_SECRET on an edge without IDENTITY_SECRET, and prefers it to t
   await browser.backend.editDocument(ROOM, (doc) => doc.getText('body').insert(0, 'kept'))
 
   await edge.restart(settings({ ...SECRETS, BACKEND_SECRET }))
-  await shows(await openDocument(ada, { room: ROOM }), 'kept')
+  await shows(await openDocument(ada.room(ROOM)).ready, 'kept')
 })
 
 it('goes on with new keys after IDENTITY_SECRET has leaked', async () => {
@@ -182,8 +182,8 @@ it('goes on with new keys after IDENTITY_SECRET has leaked', async () => {
   const laptop = await logIn(edge, SECRETS, 'ada')
   const oldAda = await laptop.connect()
   const oldAlerts = collectAlerts(oldAda)
-  const oldBoard = await openDocument(oldAda, { room: ROOM })
-  for (const document of [oldBoard, await openDocument(oldAda, 'diary')]) {
+  const oldBoard = await openDocument(oldAda.room(ROOM)).ready
+  for (const document of [oldBoard, await openPrivateDocument(oldAda, 'diary').ready]) {
     body(document).insert(0, 'kept')
     await document.sync()
   }
@@ -207,11 +207,11 @@ it('goes on with new keys after IDENTITY_SECRET has leaked', async () => {
   const ada = await browser.connect({ directory })
   expect(lost).toEqual([])
   expect(ada.id).not.toBe(oldAda.id)
-  await shows(await openDocument(ada, 'diary'), 'kept')
+  await shows(await openPrivateDocument(ada, 'diary').ready, 'kept')
 
   // Her stored copy of the room's document may open once more, until she learns of its deletion.
   const openBoard = async () => {
-    await using board = await openDocument(ada, { room: ROOM })
+    await using board = await openDocument(ada.room(ROOM)).ready
     await board.sync()
     return { isNew: board.url !== oldBoard.url, text: text(board) }
   }
@@ -226,7 +226,7 @@ it('goes on with new keys after IDENTITY_SECRET has leaked', async () => {
   expect(await codeOf(phone.connect())).toBe('identity-conflict')
   const bob = await phone.connect({ replace: { identity: true } })
   expect(bob.id).not.toBe(oldBob.id)
-  await shows(await openDocument(bob, { room: ROOM }), 'kept')
+  await shows(await openDocument(bob.room(ROOM)).ready, 'kept')
 
   // The backend replaces its identity only once, so a wrong secret is still refused afterwards.
   await edge.restart(settings({ ...NEW_SECRETS, ...SECRETS, BACKEND_KEY_VERSION: 2 }))

@@ -86,7 +86,7 @@ describe('after the key of a verified user has changed', () => {
   })
 
   it('refuses to send and to share, until the application accepts the key', async () => {
-    const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+    const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
     const share = () => ada.run(() => notes.members.add(BOB, 'write'))
     const stolen = await inboxOf(await replaceBob())
 

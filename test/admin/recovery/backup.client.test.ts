@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { attachments } from '../../../client/attachments.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { body, saved, shows } from '../../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
@@ -36,7 +36,7 @@ it('restore recovers mail, documents, attachments and the blacklist after the ed
   await hasMailbox(bob)
   await bob.waypost.close()
   await ada.mail.send('before the backup', { to: bob.id })
-  const document = await openDocument(ada.waypost, 'notes')
+  const document = await openPrivateDocument(ada.waypost, 'notes').ready
   body(document).insert(0, 'a shared text')
   const link = await document.members.invite('read')
   const photo = await document.attach(new Blob([new Uint8Array(5_000_000)]))
@@ -67,7 +67,7 @@ it('restore recovers mail, documents, attachments and the blacklist after the ed
     /^Restored 0 objects.*\nSkipped \d+ objects with data/,
   )
   expect(await blacklist()).toContain(spammer)
-  await shows(await openDocument(await openClient(edge.url), link), 'a shared text')
+  await shows(await openPrivateDocument(await openClient(edge.url), link).ready, 'a shared text')
   const back = await person('bob')
   expect((await attachments.download(back.waypost, photo)).size).toBe(5_000_000)
   await expect.poll(() => back.messages()).toEqual(['before the backup'])

@@ -10,7 +10,7 @@ import { WebsocketProvider } from 'y-websocket'
 import { Doc } from 'yjs'
 import { openAgreement } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { createBackend } from '../../../client/server/index.ts'
 import {
   BACKED_UP_STORES,
@@ -54,7 +54,7 @@ it('the backup catalog lists an object of every backed-up store after its first 
 
   doc.getText().insert(0, 'text')
   await hasMailbox(await openMailPeer(edge.url, { identity: 'bob', directory }))
-  await (await openDocument(ada, 'notes')).attach(new Blob(['a photo']))
+  await (await openPrivateDocument(ada, 'notes').ready).attach(new Blob(['a photo']))
   await (await openDht(ada)).put(Uint8Array.of(1))
   await openAgreement(room, { members: [ada.id] })
   const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })

@@ -4,7 +4,11 @@ import { randomBytes, randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
-import { openDocument, undeleteDocument } from '../../../client/documents/index.ts'
+import {
+  openDocument,
+  openPrivateDocument,
+  undeleteDocument,
+} from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import type { Access } from '../../../client/server/index.ts'
 import { digestOf, storedBytesAt } from '../../attachments/helpers.ts'
@@ -33,11 +37,11 @@ describe('on a closed edge', () => {
 
   it('a new document takes an attachment at once, which another writer can delete', async () => {
     const [ada, bob] = [await client(), await client()]
-    const notes = await openDocument(ada, 'notes')
+    const notes = await openPrivateDocument(ada, 'notes').ready
     notes.doc.getMap().set('photo', await notes.attach(photo))
     await notes.sync()
 
-    const bobsNotes = await openDocument(bob, await notes.members.invite('write'))
+    const bobsNotes = await openPrivateDocument(bob, await notes.members.invite('write')).ready
     await bobsNotes.sync()
     const attachment = bobsNotes.doc.getMap().get('photo') as Attachment
     await expectPhoto(bob, attachment)
@@ -49,8 +53,10 @@ describe('on a closed edge', () => {
   it('everyone with the password of a document can attach, unless the token is read-only', async () => {
     const password = randomUUID()
     const [ada, bob] = [await client(), await client({ readOnly: ['*'] })]
-    const attachment = await (await openDocument(ada, 'board', { password })).attach(photo)
-    const board = await openDocument(bob, 'board', { password })
+    const attachment = await (await openDocument(ada.room('board', { password })).ready).attach(
+      photo,
+    )
+    const board = await openDocument(bob.room('board', { password })).ready
 
     await expectPhoto(bob, attachment)
     expect(await codeOf(board.attach(photo))).toBe('not-allowed')
@@ -59,7 +65,7 @@ describe('on a closed edge', () => {
 
   it('an attachment that could run scripts arrives as plain bytes, whatever its reference says', async () => {
     const ada = await client()
-    const notes = await openDocument(ada, 'notes')
+    const notes = await openPrivateDocument(ada, 'notes').ready
     const attachment = await notes.attach(
       new File(['<script>'], 'page.html', { type: 'text/html' }),
     )
@@ -71,7 +77,7 @@ describe('on a closed edge', () => {
 
   it('a token that may not open the document gets nothing, even with the reference', async () => {
     const [ada, eve] = [await client(), await client({ documents: [] })]
-    const attachment = await (await openDocument(ada, 'notes')).attach(photo)
+    const attachment = await (await openPrivateDocument(ada, 'notes').ready).attach(photo)
     const { document: _, ...disguised } = attachment
 
     expect(await codeOf(attachments.download(eve, attachment))).toBe('not-allowed')
@@ -82,7 +88,7 @@ describe('on a closed edge', () => {
 it('text can still be saved when photos have used up their budget', async () => {
   await using edge = await startCloudEdge({ cloud })
   const ada = await openClient(edge.url)
-  const notes = await openDocument(ada, 'notes')
+  const notes = await openPrivateDocument(ada, 'notes').ready
 
   await notes.attach(new Blob([new Uint8Array(49_800_000)]))
   expect(await codeOf(notes.attach(photo))).toBe('quota')
@@ -96,7 +102,7 @@ it('text can still be saved when photos have used up their budget', async () => 
 it('attachments last as long as their document, and go when an open edge deletes it as unused', async () => {
   await using edge = await startCloudEdge({ cloud, vars: { DOCUMENT_IDLE_MS: 40 * DAY_MS } })
   const ada = await openClient(edge.url)
-  const notes = await openDocument(ada, 'notes')
+  const notes = await openPrivateDocument(ada, 'notes').ready
 
   for (let count = 0; count < 45; count++) {
     await notes.attach(new Blob(['a thumbnail']))
@@ -115,7 +121,7 @@ it('attachments last as long as their document, and go when an open edge deletes
 it('attachments come back with an undeleted document, and are erased with it after a week', async () => {
   await using edge = await startCloudEdge({ cloud })
   const ada = await openClient(edge.url)
-  const notes = await openDocument(ada, 'notes')
+  const notes = await openPrivateDocument(ada, 'notes').ready
   const attachment = await notes.attach(photo)
   const storedBytes = await storedBytesAt(edge)
 
@@ -124,7 +130,7 @@ it('attachments come back with an undeleted document, and are erased with it aft
   await undeleteDocument(ada, notes.url)
   await expectPhoto(ada, attachment)
 
-  await (await openDocument(ada, notes.url)).delete()
+  await (await openPrivateDocument(ada, notes.url).ready).delete()
   await ada.close()
   await edge.advance(6 * DAY_MS)
   expect(await storedBytesAt(edge)).toBe(storedBytes)
@@ -136,7 +142,7 @@ it('attachments come back with an undeleted document, and are erased with it aft
 it('a detached attachment can be brought back for a week, and is then erased', async () => {
   await using edge = await startCloudEdge({ cloud })
   const ada = await openClient(edge.url)
-  const notes = await openDocument(ada, 'notes')
+  const notes = await openPrivateDocument(ada, 'notes').ready
   const restored = await notes.attach(photo)
   const bytesOfOne = await storedBytesAt(edge)
   const erased = await notes.attach(photo)

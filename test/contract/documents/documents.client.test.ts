@@ -9,7 +9,7 @@ import * as Y from 'yjs'
 import {
   type DocumentOptions,
   listDocuments,
-  openDocument,
+  openPrivateDocument,
 } from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, synced, text } from '../../documents/contents.ts'
@@ -45,14 +45,14 @@ const client = (identity?: string, access = withAccess({})) =>
     ...access,
   })
 const open = async (identity?: string, options: DocumentOptions = {}) =>
-  openDocument(await client(identity), name, options)
+  openPrivateDocument(await client(identity), name, options).ready
 
 /**
  * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it
  * avoids the five-second wait between entries.
  */
 async function appendEntry(waypost: ReadyWaypost, link: string, content: string): Promise<void> {
-  const document = await openDocument(waypost, link)
+  const document = await openPrivateDocument(waypost, link).ready
   await synced(document)
   body(document).insert(body(document).length, content)
   await saved(document)
@@ -64,42 +64,46 @@ it('an edit that an observer makes while the stored content loads is saved', asy
   await appendEntry(waypost, name, 'stored')
   const doc = new Y.Doc()
   doc.getText('body').observe(() => doc.getMap('meta').set('isMigrated', true))
-  await (await openDocument(waypost, name, { doc })).close()
-  expect((await openDocument(waypost, name)).doc.getMap('meta').get('isMigrated')).toBe(true)
+  await (await openPrivateDocument(waypost, name, { doc }).ready).close()
+  expect(
+    (await openPrivateDocument(waypost, name).ready).doc.getMap('meta').get('isMigrated'),
+  ).toBe(true)
 })
 
 it('an invite URL can be used once, by one identity, and grants the role that it was created with', async () => {
   const [owner, guest, late] = await Promise.all([client(), client('bob'), client()])
-  const ada = await openDocument(owner, name, { initial: (doc) => body({ doc }).insert(0, 'plan') })
+  const ada = await openPrivateDocument(owner, name, {
+    initial: (doc) => body({ doc }).insert(0, 'plan'),
+  }).ready
   const link = await ada.members.invite('read')
-  const bob = await openDocument(guest, link)
+  const bob = await openPrivateDocument(guest, link).ready
   await shows(bob, 'plan')
   expect(bob.members.list()).toEqual([
     { id: owner.id, role: 'admin' },
     { id: guest.id, role: 'read' },
   ])
-  expect(await codeOf(openDocument(late, link))).toBe('not-allowed')
-  expect(await codeOf(openDocument(late, ada.url))).toBe('not-allowed')
+  expect(await codeOf(openPrivateDocument(late, link).ready)).toBe('not-allowed')
+  expect(await codeOf(openPrivateDocument(late, ada.url).ready)).toBe('not-allowed')
   expect(await codeOf(bob.members.invite('admin'))).toBe('not-allowed')
   body(bob).insert(0, 'my ')
   expect(bob.error?.code).toBe('read-only')
-  expect(text(await openDocument(owner, link))).toBe('plan')
-  await openDocument(guest, await ada.members.invite('write'))
+  expect(text(await openPrivateDocument(owner, link).ready)).toBe('plan')
+  await openPrivateDocument(guest, await ada.members.invite('write')).ready
   await expect.poll(() => bob.error?.code).toBe('discarded')
-  body(await openDocument(guest, ada.url)).insert(0, 'our ')
+  body(await openPrivateDocument(guest, ada.url).ready).insert(0, 'our ')
   await shows(ada, 'our plan')
   expect(await codeOf(ada.members.remove(link))).toBe('not-found')
-  await expect(openDocument(late, '#section')).rejects.toThrow('URL is incomplete')
+  await expect(openPrivateDocument(late, '#section').ready).rejects.toThrow('URL is incomplete')
   const cancelled = await ada.members.invite('admin')
   await ada.members.remove(cancelled)
-  expect(await codeOf(openDocument(late, cancelled))).toBe('not-allowed')
+  expect(await codeOf(openPrivateDocument(late, cancelled).ready)).toBe('not-allowed')
   expect(await codeOf(ada.members.remove(owner.id))).toBe('not-allowed')
 })
 
 it('a removed member receives no new edits, and its earlier edits remain readable for new members', async () => {
   const [guest, other] = await Promise.all([client('bob'), client()])
   const ada = await open()
-  const bob = await openDocument(guest, await ada.members.invite('write'))
+  const bob = await openPrivateDocument(guest, await ada.members.invite('write')).ready
   const link = await ada.members.invite('write')
   body(bob).insert(0, 'before')
   await saved(bob)
@@ -107,7 +111,7 @@ it('a removed member receives no new edits, and its earlier edits remain readabl
   await expect.poll(() => [bob.error?.code, bob.role]).toEqual(['removed', undefined])
   body(bob).insert(0, 'late ')
   body(ada).insert(6, ' after')
-  const carol = await openDocument(other, link)
+  const carol = await openPrivateDocument(other, link).ready
   await shows(carol, 'before after')
   await saved(bob, 'device')
   expect(text(bob)).toBe('late before')
@@ -149,7 +153,7 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
   await ada.close()
   await edge.kill()
   await edge.up()
-  const bob = await openDocument(await client('bob'), links[0])
+  const bob = await openPrivateDocument(await client('bob'), links[0]).ready
   await shows(bob, long)
   await edge.kill()
 
@@ -160,20 +164,24 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
   await expect.poll(() => bob.state === 'connected').toBe(false)
   await edge.up()
   await synced(bob)
-  await shows(await openDocument(await client(), links[1]), long)
+  await shows(await openPrivateDocument(await client(), links[1]).ready, long)
 })
 
 it('a document that is opened with `listed: false` stays off the list', async () => {
   const first = await client('ada')
-  await openDocument(first, 'shown')
-  await openDocument(first, 'history', { listed: false })
+  await openPrivateDocument(first, 'shown').ready
+  await openPrivateDocument(first, 'history', { listed: false }).ready
   expect((await listDocuments(first)).map((each) => each.name)).toEqual(['shown'])
-  await expect(openDocument(first, 'history', { listed: 0 as never })).rejects.toThrow(TypeError)
+  await expect(openPrivateDocument(first, 'history', { listed: 0 as never }).ready).rejects.toThrow(
+    TypeError,
+  )
 })
 
 it('a client with an older version becomes read-only', async () => {
   const ada = await open(undefined, { version: 2 })
-  const bob = await openDocument(await client(), await ada.members.invite('write'), { version: 1 })
+  const bob = await openPrivateDocument(await client(), await ada.members.invite('write'), {
+    version: 1,
+  }).ready
   body(ada).insert(0, 'new')
   await expect.poll(() => [text(bob), bob.error?.code]).toEqual(['new', 'version-mismatch'])
   body(bob).insert(0, 'old')

@@ -7,9 +7,9 @@ import { openClient } from '../../support/clients.ts'
 it('says that a password needs crypto.subtle', async () => {
   vi.stubGlobal('crypto', { getRandomValues: crypto.getRandomValues.bind(crypto) })
   onTestFinished(() => void vi.unstubAllGlobals())
-  const opening = openDocument(await openClient('http://127.0.0.1:9'), 'notes', {
-    password: 'secret',
-  })
+  const opening = openDocument(
+    (await openClient('http://127.0.0.1:9')).room('notes', { password: 'secret' }),
+  ).ready
   await expect(opening).rejects.toMatchObject({
     code: 'unsupported',
     message: expect.stringContaining('document passwords need crypto.subtle'),

@@ -1,7 +1,7 @@
 // Tests how a member recovers from a stolen key on an open edge, where there are no logins and no
 // user directory.
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { listDocuments, openDocument } from '../../../client/documents/index.ts'
+import { listDocuments, openPrivateDocument } from '../../../client/documents/index.ts'
 import { replaceIdentity } from '../../../client/users.ts'
 import { body, saved, shows, text } from '../../documents/contents.ts'
 import { openClient } from '../../support/clients.ts'
@@ -23,12 +23,12 @@ const replacement = { secret: () => secretOf('ada', 2) }
 
 it('locks the old key out, and keeps the names, the roles and the unsent edits of another device', async () => {
   const [laptop, phone] = [await openAda(1, 1), await openAda(2, 1)]
-  const spec = await openDocument(laptop, 'spec')
+  const spec = await openPrivateDocument(laptop, 'spec').ready
   body(spec).insert(0, 'spec')
   await saved(spec)
-  const bobs = await openDocument(await openClient(edge.url), 'notes')
-  await openDocument(laptop, await bobs.members.invite('write'))
-  const left = await openDocument(phone, bobs.url)
+  const bobs = await openPrivateDocument(await openClient(edge.url), 'notes').ready
+  await openPrivateDocument(laptop, await bobs.members.invite('write')).ready
+  const left = await openPrivateDocument(phone, bobs.url).ready
 
   const { id, lost } = await replaceIdentity(laptop, replacement)
   expect(lost).toEqual([])
@@ -36,16 +36,16 @@ it('locks the old key out, and keeps the names, the roles and the unsent edits o
   await expect.poll(() => left.error?.reason).toBe('identity-replaced')
   body(bobs).insert(0, 'new')
   await saved(bobs)
-  await shows(await openDocument(await openAda(1, 2), bobs.url), 'new')
+  await shows(await openPrivateDocument(await openAda(1, 2), bobs.url).ready, 'new')
   expect(text(left), 'the old key reads nothing new').toBe('')
 
   left.doc.getMap('unsent').set('edit', true)
   await saved(left, 'device')
   expect(await replaceIdentity(phone, replacement)).toMatchObject({ id, lost: [] })
-  await openDocument(await openAda(2, 2), bobs.url)
+  await openPrivateDocument(await openAda(2, 2), bobs.url).ready
   await expect.poll(() => bobs.doc.getMap('unsent').get('edit')).toBe(true)
 
   const tablet = await openAda(3, 2)
   await listDocuments(tablet)
-  await shows(await openDocument(tablet, 'spec'), 'spec')
+  await shows(await openPrivateDocument(tablet, 'spec').ready, 'spec')
 })

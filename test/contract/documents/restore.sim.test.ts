@@ -7,9 +7,9 @@ it('an admin previews and restores a version a week after a writer erased it', a
   const team = await startTeam({ vars: { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open()
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   const url = await ada.run(() => notes.members.invite('write'))
-  const bobsNotes = await bob.run((waypost) => team.sdk.openDocument(waypost, url))
+  const bobsNotes = await bob.run((waypost) => team.sdk.openPrivateDocument(waypost, url).ready)
 
   await ada.run(async () => notes.doc.getText().insert(0, 'The plan'))
   await team.advance(MINUTE)

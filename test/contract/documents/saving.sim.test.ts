@@ -18,8 +18,8 @@ async function start(options?: TabOptions) {
   const team = await startTeam()
   const openFeed = async (userId: string, tabOptions?: TabOptions) => {
     const tab = await team.device(userId).open(tabOptions)
-    const feed = await tab.run((waypost) =>
-      team.sdk.openDocument(waypost, 'feed', { password: 'secret' }),
+    const feed = await tab.run(
+      (waypost) => team.sdk.openDocument(waypost.room('feed', { password: 'secret' })).ready,
     )
     const write = (text: string) => tab.run(() => feed.doc.getText().insert(0, text))
 
@@ -227,11 +227,11 @@ it('an idle tab polls few documents, but notices its removal from an old one', a
   const { openDocument, listDocuments } = team.sdk
   const ada = await team.device('ada').open()
   const firstVisit = await team.device('bob').open()
-  const plan = await ada.run((waypost) => openDocument(waypost, 'plan'))
+  const plan = await ada.run((waypost) => openPrivateDocument(waypost, 'plan').ready)
   const url = await ada.run(() => plan.members.invite('read'))
   await firstVisit.run(async (waypost) => {
     for (const name of [url, ...'abcdefghij']) {
-      const document = await openDocument(waypost, name)
+      const document = await openPrivateDocument(waypost, name).ready
       await document.sync()
       await document.close()
     }

@@ -30,7 +30,7 @@ async function open(device: Device, options?: TabOptions) {
     send: (text: string, userId: string) =>
       tab.run((waypost) => waypost.channel('dm').send(text, { to: { userId } })),
     listDevices: () => tab.run((waypost) => team.sdk.listDevices(waypost)),
-    openNotes: () => tab.run((waypost) => team.sdk.openDocument(waypost, 'notes')),
+    openNotes: () => tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready),
   }
 
   await tab.run((waypost) => {

@@ -170,7 +170,7 @@ describe('a room, a topic and a document', () => {
 
     const { tab, room } = await join(team, 'ada', { token })
     const topic = await tab.run((waypost) => team.sdk.openTopic(waypost, 'news').ready)
-    const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+    const notes = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
     const states = () => [room.state, topic.state, notes.state]
     const areConnected = () => states().every((state) => state === 'connected')
     await team.until(areConnected)

@@ -13,8 +13,8 @@ import { connect } from '../../support/connect.ts'
 /** Returns a function that reports what the two editors show. */
 export async function open(edge: string, name: string) {
   const waypost = await connect(edge, { identity: 'me' })
-  const code = await openDocument(waypost, 'code', { password: 'correct horse' })
-  const notes = await openDocument(waypost, 'notes', { password: 'correct horse' })
+  const code = await openDocument(waypost.room('code', { password: 'correct horse' })).ready
+  const notes = await openDocument(waypost.room('notes', { password: 'correct horse' })).ready
 
   // y-codemirror.next tells cursors apart by their colours.
   const user = { name, color: `#${code.doc.clientID.toString(16).padStart(6, '0').slice(-6)}` }

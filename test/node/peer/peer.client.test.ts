@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hold } from '../../../client/connections/index.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { type KeepRequest, startPeer } from '../../../client/node/peer/index.ts'
 import { nodeStatus } from '../../../client/node.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -39,7 +39,7 @@ it('links to topic subscribers, resumes an accepted hosting request after being 
   const id = await first.prints(/ id (\w+)/)
   const members = await admin.room(room).ready
   await expect.poll(() => members.peers.length, { timeout: 60_000 }).toBe(1)
-  const invitation = await (await openDocument(admin, 'notes')).members.invite('read')
+  const invitation = await (await openPrivateDocument(admin, 'notes').ready).members.invite('read')
   expect(await admin.channel('keep').request({ document: invitation }, { to: id })).toBe('accepted')
   await first.stop('SIGKILL')
 
@@ -104,7 +104,7 @@ it('serves content after its owner has left, respects its disk limit, and accept
 })
 
 it('stops hosting a document that outgrows the disk limit', async () => {
-  const document = await openDocument(await openNode(edge.url), 'growing')
+  const document = await openPrivateDocument(await openNode(edge.url), 'growing').ready
   const documents = [await document.members.invite('read')]
   await using peer = await startPeer(edge.url, {
     identity: 'small-disk',

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { nodeStatus } from '../../../client/node.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { LEASE_SECONDS } from '../../../protocol/node/limits.ts'
@@ -50,7 +50,7 @@ export async function soak({
   await using edge = await startCloudEdge({ cloud: false, vars: { FEATURES: '*', NETWORKS: '*' } })
   using router = await TestRouter.start('pcp', 4_000)
   const owner = await connect(edge.url, { identity: 'owner', directory })
-  const invitation = await (await openDocument(owner, 'notes')).members.invite('read')
+  const invitation = await (await openPrivateDocument(owner, 'notes').ready).members.invite('read')
   const cid = await (await openDht(owner)).put(randomBytes(2_000_000))
   await owner.room('owner').ready
   await (await openDht(owner)).announce({ rooms: ['owner'] })
@@ -131,7 +131,7 @@ async function visit(edge: string, directory: string, peer: string): Promise<voi
     await ours.send(randomBytes(1_000))
   }
 
-  const notes = await openDocument(owner, 'notes')
+  const notes = await openPrivateDocument(owner, 'notes').ready
   notes.doc.getText().insert(0, 'another visit. ')
   await until('the end of the visit', () => onAddresses === MESSAGES && notes.saved === 'edge')
 }

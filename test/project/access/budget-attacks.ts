@@ -7,7 +7,7 @@ import { sha256 } from 'multiformats/hashes/sha2'
 import { expect } from 'vitest'
 import { Doc, encodeStateAsUpdate } from 'yjs'
 import { openAgreement } from '../../../client/agreement/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { parseYjsFrame, syncFrame } from '../../../protocol/compat/y-websocket/frames.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
@@ -154,7 +154,7 @@ export const ATTACKS = {
   'large y-websocket documents': yWebsocket(1_000_000),
   'shared documents': async (url) => {
     await using waypost = await openClient(url)
-    const document = await openDocument(waypost, crypto.randomUUID())
+    const document = await openPrivateDocument(waypost, crypto.randomUUID()).ready
     document.doc.getText().insert(0, 'a')
     await expect
       .poll(() => document.saved === 'edge' || document.error?.code === 'quota')

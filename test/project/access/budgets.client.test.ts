@@ -10,7 +10,7 @@ import { withRetries } from '../../../cli/admin-retries.ts'
 import { doctor } from '../../../cli/doctor/index.ts'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, text } from '../../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
@@ -223,11 +223,11 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
     await openMailPeer(edge.url, { identity: 'bob', directory }),
   ]
   await Promise.all([hasMailbox(ada), hasMailbox(bob)])
-  const document = await openDocument(ada.waypost, 'notes')
+  const document = await openPrivateDocument(ada.waypost, 'notes').ready
   body(document).insert(0, 'stored')
   const link = await document.members.invite('read')
   await saved(document)
-  const reader = await openDocument(bob.waypost, link)
+  const reader = await openPrivateDocument(bob.waypost, link).ready
   await shows(reader, 'stored')
 
   await exhaust(url, [ATTACKS['single provider records']])

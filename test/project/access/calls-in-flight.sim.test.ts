@@ -125,8 +125,8 @@ it('rejects an unanswered move with `closed`', async () => {
 })
 
 it("rejects a document's pending call with the failure itself", async () => {
-  const notes = await eve.run((waypost) =>
-    team.sdk.openDocument(waypost, { room: 'vault' }, { password: 'secret' }),
+  const notes = await eve.run(
+    (waypost) => team.sdk.openDocument(waypost.room('vault', { password: 'secret' })).ready,
   )
 
   expect(await errorAfterOutage(() => notes.sync(PATIENT))).toMatchObject({ code: 'not-allowed' })

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -44,7 +44,7 @@ it("closes all sockets of a removed device, and none of its owner's", async () =
     Promise.all([
       waypost.room(name).ready,
       openTopic(waypost, name).ready,
-      openDocument(waypost, 'notes'),
+      openPrivateDocument(waypost, 'notes').ready,
     ])
   const [hostile, honest] = [await openAll(phone), await openAll(laptop)]
   await expect
@@ -69,9 +69,9 @@ it("closes all sockets of a removed device, and none of its owner's", async () =
 
 it('does not let a removed device delete a document', async () => {
   const { phone, laptop, removePhone } = await stealPhone()
-  const notes = await openDocument(laptop, 'notes')
+  const notes = await openPrivateDocument(laptop, 'notes').ready
   body(notes).insert(0, 'kept')
-  const stolen = await openDocument(phone, 'notes')
+  const stolen = await openPrivateDocument(phone, 'notes').ready
   await shows(stolen, 'kept')
 
   await removePhone()
@@ -85,12 +85,12 @@ it('replaces an identity whose budget the thief has used up', async () => {
   const { userId, phone, laptop, removePhone } = await stealPhone()
   const bobId = newUser('bob')
   await openUser(edge.url, bobId, 3)
-  const notes = await openDocument(laptop, 'notes')
+  const notes = await openPrivateDocument(laptop, 'notes').ready
   body(notes).insert(0, 'kept')
   await notes.members.add({ userId: bobId }, 'write')
   await saved(notes)
 
-  const junk = await openDocument(phone, 'junk')
+  const junk = await openPrivateDocument(phone, 'junk').ready
   for (let error: string | undefined; error !== 'quota'; ) {
     error = await codeOf(junk.members.invite('read'))
   }
@@ -102,7 +102,7 @@ it('replaces an identity whose budget the thief has used up', async () => {
 
   expect([lost, unrotated]).toEqual([[], []])
   await shows(
-    await openDocument(await openUser(edge.url, userId, 4, { version: 2 }), 'notes'),
+    await openPrivateDocument(await openUser(edge.url, userId, 4, { version: 2 }), 'notes').ready,
     'kept',
   )
 })

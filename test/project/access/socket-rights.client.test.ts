@@ -5,7 +5,7 @@
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openAgreement } from '../../../client/agreement/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import type { Access } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -28,8 +28,11 @@ async function isAccepted(call: Promise<unknown>): Promise<boolean> {
 }
 
 async function shareDocument(user: ReadyWaypost, other: ReadyWaypost, name: string) {
-  const theirs = await openDocument(other, name)
-  return [await openDocument(user, await theirs.members.invite('write')), theirs] as const
+  const theirs = await openPrivateDocument(other, name).ready
+  return [
+    await openPrivateDocument(user, await theirs.members.invite('write')).ready,
+    theirs,
+  ] as const
 }
 
 const ACTIONS = {

@@ -23,7 +23,7 @@ import { json } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
 import { removeEmptyDatabases } from '../../../cli/empty-databases.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { SLOW_BODIES_PER_ADDRESS_MAX } from '../../../protocol/core/edge/rate-limit/slow-bodies.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../../scripts/paths.ts'
@@ -85,14 +85,14 @@ async function store(url: string, text: string): Promise<(url: string) => Promis
   await hasMailbox(bob)
   await bob.waypost.close()
   await ada.mail.send(text, { to: bob.id })
-  const document = await openDocument(ada.waypost, 'notes')
+  const document = await openPrivateDocument(ada.waypost, 'notes').ready
   body(document).insert(0, text)
   const invite = await document.members.invite('read')
   await saved(document)
   await ada.waypost.close()
 
   return async (other) => {
-    await shows(await openDocument(await openClient(other), invite), text)
+    await shows(await openPrivateDocument(await openClient(other), invite).ready, text)
     await expect.poll((await person(other, `bob-${text}`)).messages).toEqual([text])
   }
 }

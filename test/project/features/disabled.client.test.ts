@@ -37,7 +37,7 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   await expect.soft(openTopic(waypost, 'news').ready).rejects.toMatchObject(refusal)
 
   // A document opens without the edge, and reports the refusal later.
-  const document = await openDocument(waypost, 'notes', { password: 'a long password' })
+  const document = await openDocument(waypost.room('notes', { password: 'a long password' })).ready
   await expect.poll(() => document.error).toMatchObject(refusal)
 })
 

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { WaypostError } from '../../../client/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -34,7 +34,7 @@ async function expectCause(
     join: () => waypost.room('lobby', limit).ready,
     topic: () => openTopic(waypost, 'news', limit).ready,
     document: async () =>
-      (await openDocument(waypost, 'notes', limit)).members.invite('read', limit),
+      (await openPrivateDocument(waypost, 'notes', limit).ready).members.invite('read', limit),
     mail: () => waypost.channel('mail').send('hello', { to, ...limit }),
     dht: async () => (await openDht(waypost)).put(new Uint8Array(10), limit),
   }

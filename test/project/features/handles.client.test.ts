@@ -7,7 +7,7 @@ import { type OpenProposal, openAgreement } from '../../../client/agreement/inde
 import { openCompute } from '../../../client/compute/index.ts'
 import { openDag } from '../../../client/dag/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import type { Handle, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/private/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -46,7 +46,7 @@ const KINDS = {
     conflicting: { schema: schemaOf() },
   }),
   document: kind({
-    open: (waypost, name, options) => openDocument(waypost, name, options),
+    open: (waypost, name, options) => openPrivateDocument(waypost, name, options).ready,
     use: (document) => document.members.invite('read'),
     conflicting: { version: 2 },
   }),
@@ -255,17 +255,17 @@ describe('handles on an agreement', () => {
 describe('handles on a document', () => {
   it('share one Y.Doc, whether they name it or use its URL', async () => {
     const waypost = await openClient(edge.url)
-    const first = await openDocument(waypost, 'notes')
+    const first = await openPrivateDocument(waypost, 'notes').ready
     const initial = (doc: Y.Doc) => doc.getText().insert(0, 'Hello')
     const others = [
-      await openDocument(waypost, first.url),
-      await openDocument(waypost, 'notes', { initial }),
+      await openPrivateDocument(waypost, first.url).ready,
+      await openPrivateDocument(waypost, 'notes', { initial }).ready,
     ]
     expect([others.map(({ doc }) => doc === first.doc), `${first.doc.getText()}`]).toEqual([
       [true, true],
       'Hello',
     ])
-    await expect(openDocument(waypost, 'notes', { doc: new Y.Doc() })).rejects.toThrow(
+    await expect(openPrivateDocument(waypost, 'notes', { doc: new Y.Doc() }).ready).rejects.toThrow(
       'another `doc`',
     )
   })
@@ -274,7 +274,7 @@ describe('handles on a document', () => {
     const reportError = vi.fn()
     vi.stubGlobal('reportError', reportError)
     onTestFinished(() => void vi.unstubAllGlobals())
-    const document = await openDocument(await openClient(edge.url), 'notes')
+    const document = await openPrivateDocument(await openClient(edge.url), 'notes').ready
     await document.close()
 
     for (const text of 'ab') {
@@ -289,17 +289,17 @@ describe('handles on a document', () => {
 
   it('close with the reason when the member is removed', async () => {
     const [ada, waypost] = [
-      await openDocument(await openClient(edge.url), 'notes'),
+      await openPrivateDocument(await openClient(edge.url), 'notes').ready,
       await openClient(edge.url),
     ]
-    const bob = await openDocument(waypost, await ada.members.invite('write'))
+    const bob = await openPrivateDocument(waypost, await ada.members.invite('write')).ready
     const listener = vi.fn()
     bob.on('state', listener)
     await ada.members.remove(waypost.id)
     await expect.poll(() => listener.mock.lastCall).toMatchObject(['closed', { code: 'removed' }])
     expect(bob.members.list().map(({ id }) => id)).not.toContain(waypost.id)
     await expect(bob.members.invite('read')).rejects.toBe(bob.error)
-    const again = await openDocument(waypost, await ada.members.invite('write'))
+    const again = await openPrivateDocument(waypost, await ada.members.invite('write')).ready
     await expect.poll(() => [again.state, again.role]).toEqual(['connected', 'write'])
   })
 })

@@ -32,7 +32,7 @@ it('keeps the sequential calls of a first login and a first document few, even i
 
   // We measure ten. The backend opens its mailbox at the same time, and a call that happens to
   // start after one of those has finished counts as having waited for it.
-  await (await openDocument(ada, { room: 'first' })).sync()
+  await (await openDocument(ada.room('first')).ready).sync()
   const { chain, calls } = await lastRequest(edge, '/first/document')
   expect(chain.length, chain.join(' > ')).toBeLessThanOrEqual(12)
   expect(calls.filter((call) => call === 'BackendMember.run')).toHaveLength(1)
@@ -54,7 +54,7 @@ it('keeps calls shallow in a tree of relays, through messages, hibernation and r
   }
 
   const member = await openClient(edge.url, withAccess({ userId: 'user-0' }))
-  await (await openDocument(await member.room('board').ready)).sync()
+  await (await openDocument(await member.room('board').ready).ready).sync()
 
   // Twelve rounds are more than objects that call each other survive at Cloudflare.
   for (let round = 0; round < 12; round++) {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { expect, vi } from 'vitest'
 import { openAgreement, verifyDecision } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { identitiesIn } from '../../../client/node.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -87,7 +87,7 @@ export async function work(folder: string) {
   await news.send('The board has a chair')
   await heard
 
-  const notes = await openDocument(ada, 'notes')
+  const notes = await openPrivateDocument(ada, 'notes').ready
   notes.doc.getText('body').insert(0, 'Agenda')
   await notes.members.add({ userId: 'bob' }, 'write')
   await expect.poll(() => notes.saved).toBe('edge')
@@ -117,7 +117,9 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   // Without the edge, the identity and the document can only come from the device.
   const offline = await day.open('ada', 'ada-laptop', withOutage)
   expect(offline.id).toBe(facts.adaId)
-  expect(String((await openDocument(offline, 'notes')).doc.getText('body'))).toBe('Agenda')
+  expect(String((await openPrivateDocument(offline, 'notes').ready).doc.getText('body'))).toBe(
+    'Agenda',
+  )
   await offline.close()
 
   const [ada, bob] = [await day.open('ada', 'ada-laptop'), await day.open('bob', 'bob-laptop')]
@@ -132,7 +134,7 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
 
   // A new device has nothing stored and Ada is offline, so all of this comes from the edge.
   const phone = await day.open('bob', 'bob-phone')
-  const notes = await openDocument(phone, facts.notesUrl)
+  const notes = await openPrivateDocument(phone, facts.notesUrl).ready
   await expect.poll(() => String(notes.doc.getText('body'))).toBe('Agenda')
 
   const dht = await openDht(phone)

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
@@ -28,7 +28,7 @@ it('tells an old client that the edge has become incompatible', async () => {
   const waypost = await openClient(edge.url, { identity: 'ada', directory })
   const room = await waypost.room(newRoom()).ready
   const topic = await openTopic(waypost, 'news').ready
-  const notes = await openDocument(waypost, 'notes')
+  const notes = await openPrivateDocument(waypost, 'notes').ready
   await expect.poll(() => notes.saved).toBe('edge')
 
   await edge.upgrade(withNextWireVersion)

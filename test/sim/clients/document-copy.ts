@@ -11,7 +11,7 @@ export async function openCopy(tab: Tab, nameOrUrl: string, options?: DocumentOp
   const { sdk } = tab.device.team
   return new DocumentCopy(
     tab,
-    await tab.run((waypost) => sdk.openDocument(waypost, nameOrUrl, options)),
+    await tab.run((waypost) => sdk.openPrivateDocument(waypost, nameOrUrl, options).ready),
   )
 }
 

@@ -10,7 +10,7 @@ async function shareNotesWithAbsentUser() {
   await team.advance(5_000)
   await firstVisit.close()
 
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
   await ada.run(async (waypost) => {
     notes.doc.getText().insert(0, 'Hello')
     await notes.members.add({ userId: 'bob' }, 'write')
@@ -26,7 +26,7 @@ async function shareNotesWithAbsentUser() {
     const url = await new Promise<string>((resolve) =>
       waypost.channel<string>('urls').on('message', resolve),
     )
-    return team.sdk.openDocument(waypost, url)
+    return team.sdk.openPrivateDocument(waypost, url).ready
   })
 
   await team.until(() => copy.state === 'connected')

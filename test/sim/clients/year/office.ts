@@ -152,7 +152,7 @@ export class Office {
   async #share(name: string, members: readonly Workplace[], role: 'read' | 'write') {
     const [owner, ...others] = members
     await owner?.tab?.run(async (waypost) => {
-      const document = await this.#team.sdk.openDocument(waypost, name)
+      const document = await this.#team.sdk.openPrivateDocument(waypost, name).ready
       for (const { person } of others) {
         await document.members.add({ userId: person.userId }, role)
       }

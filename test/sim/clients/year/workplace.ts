@@ -118,7 +118,7 @@ export class Workplace {
     this.#ledgers.mail.listen(waypost, this.installation)
 
     const documents = await Promise.all(
-      this.person.documentUrls.map((url) => team.sdk.openDocument(waypost, url)),
+      this.person.documentUrls.map((url) => team.sdk.openPrivateDocument(waypost, url).ready),
     )
 
     await Promise.all(documents.map((document) => document.sync()))
