@@ -14,13 +14,13 @@ import { dist, root, withForwardSlashes } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
 /**
- * The page reads the edge's address from its URL fragment, and its options from the query. It tries
- * twice to connect. The second page sends a message to the first.
+ * The page reads the edge's address from its URL fragment, and its options from the query. The
+ * second page sends a message to the first.
  */
-const SOURCE = `import { connect } from 'waypost'
+const SOURCE = `import { createClient } from 'waypost'
 const options = JSON.parse(decodeURIComponent(location.search.slice(1)) || '{}')
-const join = () => connect(location.hash.slice(1), options).join('lobby', { presence: { name: 'Ada' } })
-const room = await join().catch(join)
+const waypost = createClient({ edge: location.hash.slice(1), ...options })
+const room = await waypost.room('lobby', { presence: { name: 'Ada' } }).ready
 const chat = room.channel('chat')
 const done = () => { globalThis.hasChatted = true }
 chat.on('message', done)

@@ -4,5 +4,5 @@
 export { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 export { getLinks } from '../../client/core/host/link-control.ts'
 export { meet } from '../../client/core/host/meet.ts'
-export { identities, WaypostError } from '../../client/index.ts'
-export { connect } from './connect.ts'
+export { createClient, identities, WaypostError } from '../../client/index.ts'
+export { connect, createTestClient } from './connect.ts'

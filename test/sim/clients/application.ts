@@ -183,13 +183,13 @@ export interface VisitPlan {
   readonly listensAfterMs: number
 }
 
-/** One membership of a client in a room, from the call to `join` until the client leaves. */
+/** One membership of a client in a room, from the call to `room` until the client leaves. */
 export class Membership {
   readonly client: Client
   readonly name: string
   readonly plan: VisitPlan
   readonly startedAtMs: number
-  /** Undefined until `join` has resolved. */
+  /** Undefined until the room is ready. */
   room: ReadyRoom<Presence> | undefined
   joinedAtMs = NEVER
   endedAtMs = NEVER
@@ -204,10 +204,11 @@ export class Membership {
     client.memberships.push(this)
 
     const presence = { version: ++client.presenceVersion }
+    const options = { presence, password, timeoutMs: DEFAULT_TIMEOUT_MS }
     this.join = client.call(
       `join(${name})`,
       DEFAULT_TIMEOUT_MS,
-      () => (client.waypost as ReadyWaypost).room<Presence>(name, { presence, password }).ready,
+      () => (client.waypost as ReadyWaypost).room<Presence>(name, options).ready,
       (room) => this.#joined(room),
       () => this.end(),
     )
@@ -251,7 +252,7 @@ export class Membership {
     const audience = (to ? [to] : room.peers).map(
       ({ id }) => clients.get(id)?.lastMembership(this.name) as Membership,
     )
-    const isEmpty = () => room.state === 'connected' && room.peers.length === 0
+    const isEmpty = () => room.state === 'online' && room.peers.length === 0
     const wasEmpty = isEmpty()
     const target = to ? audience[0]?.client.page.name : 'everyone'
     const what = `${kind} #${number} to ${target} (${this.name}, ${channel}, ${priority})`

@@ -707,7 +707,7 @@ export class Contract implements Observer {
       (other) => other !== membership && other.name === membership.name,
     )
 
-    if (membership.room?.state !== 'connected') {
+    if (membership.room?.state !== 'online') {
       return ['no recovery', `${where} is ${membership.room?.state}`]
     }
 

@@ -274,7 +274,7 @@ export class CrowdedRoom {
 
   #seesEveryone({ room }: Member): boolean {
     return (
-      room?.state === 'connected' &&
+      room?.state === 'online' &&
       room.peers.length === this.#members.length - 1 &&
       room.peers.every(({ state, presence }) => state === 'connected' && presence.name)
     )

@@ -91,7 +91,7 @@ describe('a link', () => {
     scene.faults.inject('offline', bob.page, ABSENCE_MS)
     await scene.wait(ABSENCE_MS)
     expect(await scene.linksOf(ada)).toEqual([])
-    await scene.until(() => bob.room.state === 'connected')
+    await scene.until(() => bob.room.state === 'online')
 
     await scene.run(bob, async () => (await open()).writable.close())
     const reading = scene.run(bob, () => stream.readable.getReader().read())

@@ -29,7 +29,7 @@ async function shareNotesWithAbsentUser() {
     return team.sdk.openPrivateDocument(waypost, url).ready
   })
 
-  await team.until(() => copy.state === 'connected')
+  await team.until(() => copy.state === 'online')
 
   return { text: `${copy.doc.getText()}`, events: team.world.ran, bytes: team.edge.total('bytes') }
 }

@@ -46,8 +46,8 @@ export interface TeamOptions {
  * @example
  * const team = await startTeam()
  * const ada = await team.device('ada').open()
- * const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
- * await team.until(() => notes.state === 'connected')
+ * const notes = await ada.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
+ * await team.until(() => notes.state === 'online')
  */
 export async function startTeam(options: TeamOptions = {}): Promise<Team> {
   const instantiate = await compileProduct(ENTRIES, SIZES)
@@ -158,7 +158,7 @@ export class Device extends Profile {
     this.#address = address
   }
 
-  /** Opens a tab, and resolves once `connect()` has. Pass `relayOnly: false` for direct links. */
+  /** Opens a tab, and resolves once its client is ready. Pass `relayOnly: false` for direct links. */
   async open(options: TabOptions = {}): Promise<Tab> {
     const { team, userId } = this
     const { sdk } = team
