@@ -8,6 +8,6 @@ export const text = (document: Pick<SharedDocument, 'doc' | 'saved'>) => body(do
 export const saved = (document: Pick<SharedDocument, 'saved'>, place = 'edge') =>
   expect.poll(() => document.saved).toBe(place)
 export const synced = (document: SharedDocument) =>
-  expect.poll(() => document.state).toBe('connected')
+  expect.poll(() => document.state).toBe('online')
 export const shows = (document: SharedDocument, content: string) =>
   expect.poll(() => text(document)).toBe(content)

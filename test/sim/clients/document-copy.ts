@@ -1,13 +1,19 @@
 // A document that is open in a simulated tab, with the steps that scenarios take most often.
 
 import { expect } from 'vitest'
-import type { DocumentOptions, SharedDocument } from '../../../client/documents/index.ts'
+import type {
+  PrivateDocument,
+  PrivateDocumentOptions,
+  ReadyDocument,
+} from '../../../client/documents/index.ts'
 import { SECOND, type Tab } from './team.ts'
+
+type Document = ReadyDocument<PrivateDocument>
 
 /** Long enough for an edit to be stored at the edge, and to reach the other members. */
 export const SETTLE_MS = 20 * SECOND
 
-export async function openCopy(tab: Tab, nameOrUrl: string, options?: DocumentOptions) {
+export async function openCopy(tab: Tab, nameOrUrl: string, options?: PrivateDocumentOptions) {
   const { sdk } = tab.device.team
   return new DocumentCopy(
     tab,
@@ -26,10 +32,10 @@ export async function listNames(tab: Tab) {
 
 export class DocumentCopy {
   readonly tab: Tab
-  readonly document: SharedDocument
+  readonly document: Document
   readonly url: string
 
-  constructor(tab: Tab, document: SharedDocument) {
+  constructor(tab: Tab, document: Document) {
     this.tab = tab
     this.document = document
     this.url = document.url
@@ -39,12 +45,12 @@ export class DocumentCopy {
     return this.document.doc.getText().toString()
   }
 
-  run<Result>(code: (document: SharedDocument) => Result) {
+  run<Result>(code: (document: Document) => Result) {
     return this.tab.run(() => code(this.document))
   }
 
   /** Appends text, and waits until it is saved in the given place. */
-  async append(text: string, place: SharedDocument['saved'] = 'edge'): Promise<void> {
+  async append(text: string, place: Document['saved'] = 'edge'): Promise<void> {
     await this.run(({ doc }) => doc.getText().insert(this.text.length, text))
     await this.until(({ saved }) => saved === place)
   }
@@ -53,7 +59,7 @@ export class DocumentCopy {
     return this.run((document) => document.close())
   }
 
-  until(condition: (document: SharedDocument) => boolean): Promise<void> {
+  until(condition: (document: Document) => boolean): Promise<void> {
     return this.tab.device.team.until(() => condition(this.document), SETTLE_MS, `${condition}`)
   }
 
