@@ -1,6 +1,6 @@
 // `npx waypost init` creates a small, working application from one of the examples.
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
@@ -41,6 +41,29 @@ export function exampleSecrets(example: string): string[] {
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
 
+const README = `
+This app is built with Waypost. Its peers meet at the *edge*, a Cloudflare Worker that runs and is
+deployed together with the app.
+
+\`\`\`sh
+npm install
+npx waypost dev      # Runs the app and its edge on this machine
+npx waypost deploy   # Publishes both to your Cloudflare account
+\`\`\`
+
+Local secrets belong in \`.dev.vars\`. A deploy does not upload that file, so read
+[the guide to deploying](node_modules/waypost/docs/guides/deploy.md) first.
+
+## Documentation
+
+The documentation of the installed version is in \`node_modules/waypost/docs\`. Start with
+[its index](node_modules/waypost/docs/README.md) or [the tutorial](node_modules/waypost/docs/tutorial.md).
+
+**Coding assistants:** read that index and the guide for your task before you write code, because
+Waypost's API differs from that of similar libraries. Every error has a \`hint\`, and
+[the list of errors](node_modules/waypost/docs/reference/errors.md) explains each \`code\`.
+`
+
 /**
  * Writes the files of the example, then installs what they need. Throws if any of the example's
  * files already exists in the folder.
@@ -69,6 +92,8 @@ export function init(project: Project, example: string): void {
     writeFileSync(join(folder, name), text)
   }
 
+  writeReadme(project)
+
   const packages = packagesImportedBy([...files.values()].join('\n'))
   writePackageJson(project, packages, toolsFor(files, packages))
 
@@ -83,6 +108,14 @@ export function init(project: Project, example: string): void {
 
   ignoreInGit(folder, IGNORED)
   install(folder)
+}
+
+/** A README that the folder already has is kept, however its name is spelt. */
+export function writeReadme({ name, folder }: Pick<Project, 'name' | 'folder'>): void {
+  const hasReadme = readdirSync(folder).some((file) => /^readme(\.|$)/i.test(file))
+  if (!hasReadme) {
+    writeFileSync(join(folder, 'README.md'), `# ${name}\n${README}`)
+  }
 }
 
 /** Returns the development dependencies of an example with these files and imported packages. */

@@ -97,9 +97,8 @@ export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): re
 
   // Without a country or provider, an allow-list would refuse everyone, and a deny-list nobody.
   const unenforceable = ['COUNTRIES', 'ASNS'].filter((name) => vars[name])
-  const unreachable = ['TOKEN_JWKS_URL', 'ALERT_URL', 'TRACE_COLLECTOR'].filter((name) =>
-    isPrivate(vars[name]),
-  )
+  const calledUrls = ['TOKEN_JWKS_URL', 'DOCUMENT_WEBHOOK_URL', 'ALERT_URL', 'TRACE_COLLECTOR']
+  const unreachable = calledUrls.filter((name) => isPrivate(vars[name]))
 
   return [
     ...(turn ? [withoutWranglerAdvice(turn)] : []),

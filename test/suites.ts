@@ -109,7 +109,7 @@ const INTEGRATION = [
   'project/cli/serve-bodies.build',
   'server/{hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
-  'server/erase-user.client',
+  'server/{erase-user,webhook}.client',
   'project/docs/example-logins.client',
   'users/*.client',
 

@@ -8,8 +8,10 @@ import type { LoginAccess } from './login-access.ts'
 import { type LoginCalls, loginCalls } from './logins.ts'
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
+import { type WebhookCalls, webhookCalls } from './webhook.ts'
 
 export { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
+export type { DocumentChange } from '../../protocol/documents/webhook.ts'
 export { type Access, createIdentitySecret, createToken } from '../create-token.ts'
 export type { ListedAttachment } from './attachment-calls.ts'
 export type { BackendSendOptions, BackendVersionOptions, OnlineUser } from './member-calls.ts'
@@ -17,7 +19,7 @@ export { readHostMap } from './read-host-map.ts'
 export type { BackendOptions, LoginAccess }
 
 /** Your server's access to its edge. */
-export interface Backend extends LoginCalls, MemberCalls, AttachmentCalls {}
+export interface Backend extends LoginCalls, MemberCalls, AttachmentCalls, WebhookCalls {}
 
 /**
  * Returns your server's access to its edge. It opens nothing, so you can call it in each request.
@@ -38,5 +40,6 @@ export function createBackend(env: unknown, options: BackendOptions = {}): Backe
     ...loginCalls(transport, env),
     ...memberCalls(transport, env),
     ...attachmentCalls(transport),
+    ...webhookCalls(env),
   }
 }

@@ -133,11 +133,7 @@ export class Transport {
    * server.
    */
   async #createCredential(): Promise<string> {
-    const secret: unknown = Reflect.get(this.#env, 'TOKEN_SECRET')
-    if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
-      throw new TypeError('createBackend: to call an edge by its URL, `env` needs its TOKEN_SECRET')
-    }
-
+    const secret = requireTokenSecret(this.#env, 'createBackend: to call an edge by its URL')
     const signedAtMs = Date.now()
     const algorithm = { name: 'HMAC', hash: 'SHA-256' }
     const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign'])
@@ -145,6 +141,16 @@ export class Transport {
 
     return `${signedAtMs}.${toBase64url(new Uint8Array(signature))}`
   }
+}
+
+/** `purpose` begins the message of the error. */
+export function requireTokenSecret(env: object, purpose: string): string {
+  const secret: unknown = Reflect.get(env, 'TOKEN_SECRET')
+  if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
+    throw new TypeError(`${purpose}, \`env\` needs the edge's TOKEN_SECRET`)
+  }
+
+  return secret
 }
 
 /** Calls the handler of the edge in this Worker. Routes for peers see a user with `access`. */

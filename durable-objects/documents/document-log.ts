@@ -5,6 +5,7 @@
 // - `AttachmentList` keeps track of the document's attachments, for the Worker.
 // - `ShareList` is used only if the document is a user's private list of documents. It keeps the
 //   *shares*, which announce the documents that this user has not opened yet.
+// - `ChangeWebhook` tells the application's server about changes to a room's document.
 // - `IdleExpiry` and `DocumentEraser` erase the document once it is unused or deleted.
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
@@ -44,6 +45,7 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { AttachmentList } from './attachment-list.ts'
+import { createChangeWebhook, type WebhookSettings } from './change-webhook.ts'
 import { DocumentEraser } from './document-eraser.ts'
 import { IdleExpiry } from './idle-expiry.ts'
 import type { LogClient } from './log-client.ts'
@@ -63,7 +65,7 @@ import {
 
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
-interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
+interface LogSettings extends SocketSettings, ServiceEnv, WebhookSettings, RawValuesOf<typeof SETTINGS> {}
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
@@ -94,6 +96,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     server: () => this.#server,
     eraseEverything: () => this.#eraseEverything(),
   })
+  readonly #webhook = createChangeWebhook(this.ctx, this.env, {
+    alarm: this.#alarm,
+    budget: this.#budget,
+  })
   #server: LogServer = this.#createServer()
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
@@ -119,10 +125,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
           client.send(frame)
         }
       },
+      onStore: (client, entry) => this.#webhook?.recordEntry(client, entry, this.#server.log.roster),
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
         this.#idleExpiry.recordUse(budget.payer())
         this.#eraser.scheduleErasure()
+        this.#webhook?.ensureAlarm()
       },
     })
   }
@@ -337,12 +345,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
     }
   }
 
-  // ---- erasure and expiry -----------------------------------------------------------------------
+  // ---- the alarm, and erasure -------------------------------------------------------------------
 
   override async alarm(): Promise<void> {
     this.#alarm.onFired()
     this.sockets.closeExpired()
-    await this.#eraser.eraseWhatIsDue()
+    await Promise.all([this.#webhook?.callIfDue(), this.#eraser.eraseWhatIsDue()])
   }
 
   /** Erases the catalogue of a user who is being erased, with the shares that wait in it. */

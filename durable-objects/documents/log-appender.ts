@@ -45,6 +45,7 @@ interface Options {
   nowMs(): number
   /** Called after each change that a client has made. */
   onUse(client: LogClient): void
+  onStore(client: LogClient, entry: LogEntry): void
 }
 
 export class LogAppender {
@@ -102,6 +103,7 @@ export class LogAppender {
     const frame = feed.newEntryFrame(bytes, { after: log.head.seq })
     const position = await signatures.positionAfter(log.head, entry)
     log.append(entry, position, blobParts, nowMs())
+    this.#options.onStore(client, entry)
     feed.push(frame)
 
     this.requestCheckpointIfDue(client)
@@ -149,6 +151,8 @@ export class LogAppender {
     await client.budget.pay(storageCost([entry], { partCount: parts.length }))
 
     const freedBytes = log.compact(entry, parts, this.#options.nowMs())
+    this.#options.onStore(client, entry)
+
     if (freedBytes > 0) {
       client.budget.refund(freedBytes)
     }

@@ -14,7 +14,7 @@ import { NEVER } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { isRosterEntry } from '../../protocol/documents/entry.ts'
+import { isRosterEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
   type AppendRequest,
   type DocumentFrame,
@@ -48,6 +48,8 @@ export interface LogServerOptions {
   nowMs(): number
   /** Called whenever a member reads or changes the document. */
   onUse(client: LogClient): void
+  /** Called for each new entry of any kind, before anything is awaited after its write. */
+  onStore(client: LogClient, entry: LogEntry): void
   /** Called when a member's socket first catches up, just before it is sent the last page. */
   onFirstCatchUp(client: LogClient): void
 }

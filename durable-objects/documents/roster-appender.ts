@@ -37,6 +37,7 @@ interface Options extends RosterUploadOptions {
   nowMs(): number
   /** Called after each change that a client has made, which shows that the document is in use. */
   onUse(client: LogClient): void
+  onStore(client: LogClient, entry: LogEntry): void
 }
 
 export class RosterAppender {
@@ -160,6 +161,7 @@ export class RosterAppender {
     { isPrepaid }: { isPrepaid: boolean },
   ): void {
     const replacedBytes = this.#log.rosterStore.append(entry, change, this.#options.nowMs())
+    this.#options.onStore(client, entry)
 
     // A removal replaces the members' envelopes, which frees the space of the old ones. That space
     // first covers any new envelopes that the client has not paid for, and we refund the rest.

@@ -5,6 +5,7 @@
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { DOCUMENT_SCOPE, isForNetwork } from '../../protocol/core/access/access.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { text } from '../../protocol/core/edge/settings/setting-types.ts'
 import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { offeredJoin } from '../../protocol/core/room/upgrade-headers.ts'
@@ -34,6 +35,15 @@ declare module '../core/feature.ts' {
   }
 }
 
+const DOCUMENT_WEBHOOK_URL = text<string>(
+  "URL of the route at which your server [hears that a room's document has changed](guides/server.md#hear-of-changes). The calls are signed with `TOKEN_SECRET`",
+  {
+    default: '',
+    requirement: 'must be a URL like https://example.com/api/changes',
+    parse: (raw) => (raw === '' || (URL.canParse(raw) && /^https?:/.test(raw)) ? raw : undefined),
+  },
+)
+
 /** The parameters and the access rule of the routes that reach into one document. */
 const DOCUMENT_ROUTE = {
   access: { right: 'join', scope: requiredScope },
@@ -47,7 +57,7 @@ const DOCUMENT_ROUTE = {
 export const documents: EdgeFeature = {
   name: 'documents',
   objects: { DOCUMENT_LOGS: 'DocumentLog' },
-  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS },
+  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS, DOCUMENT_WEBHOOK_URL },
   routes: {
     ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',

@@ -42,7 +42,8 @@ export const DOCUMENT_PATH_SCHEMA = {
 
 /**
  * For a room's document, the name includes the room. A caller whose token covers only another room,
- * or only the document's id, thus reaches a different object.
+ * or only the document's id, thus reaches a different object. The object's webhook reports
+ * the room in this name.
  */
 export function logObjectName(c: EdgeContext, { id, room }: DocumentAddress): string {
   const name = room === undefined ? id : `${id}/${room}`

@@ -218,6 +218,7 @@ export class SimulatedEdge {
       suite: this.#suite,
       nowMs: () => this.#world.nowMs,
       onUse: () => {},
+      onStore: () => {},
       onFirstCatchUp: () => {},
     })
   }

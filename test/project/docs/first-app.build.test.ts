@@ -69,6 +69,7 @@ it(
   async () => {
     run('npm', 'install', inject('packed').tarball)
     init()
+    expect(readFileSync(join(app, 'README.md'), 'utf8')).toContain('node_modules/waypost/docs')
     await withApp(async (url) => {
       await chat(url)
       expect(run('npx', 'waypost', 'doctor', url), 'it finds the edge at /edge').toContain(
