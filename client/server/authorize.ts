@@ -11,17 +11,19 @@
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import {
+  type LoginFailure,
   type LoginGrant,
   type LoginRefusal,
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../protocol/core/access/login.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/visits.ts'
 import { createIdentitySecret, createToken } from '../create-token.ts'
 import { addUsers } from './add-users.ts'
+import { logProblem } from './log-problem.ts'
 import {
   checkKnownUsers,
   checkLoginAccess,
@@ -48,6 +50,10 @@ const LOGIN_ENDING_ACTIONS: readonly LoginRequest['action'][] = [
   'sign-out',
   'sign-out-everywhere',
 ]
+
+/** The `Retry-After` during an outage, unless the edge has asked for another delay. */
+const OUTAGE_RETRY_MS = 5 * SECOND_MS
+const OUTAGE_CODES: readonly ErrorCode[] = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 
 interface Login {
   readonly network: string
@@ -175,8 +181,40 @@ function noContent(): Response {
 }
 
 function tooManyRequests(waitMs: number): Response {
-  const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
+  const headers = retryHeaders(waitMs)
   return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
+}
+
+function retryHeaders(waitMs: number): Record<string, string> {
+  return { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
+}
+
+/**
+ * Turns an error of `authorize` into a response if the edge is down or refuses this server. Every
+ * open page keeps asking then, so throwing would flood the application's log. Any other error is a
+ * mistake in the application, and is thrown again.
+ */
+export function answerEdgeFailure(error: unknown): Response {
+  if (!(error instanceof WaypostError)) {
+    throw error
+  }
+
+  const { code, message, hint, retryAfterMs = OUTAGE_RETRY_MS } = error
+  const isOutage = OUTAGE_CODES.includes(code)
+  if (!isOutage && code !== 'not-allowed') {
+    throw error
+  }
+
+  const failure: LoginFailure = {
+    code: isOutage ? 'edge-unreachable' : 'misconfigured',
+    message: `the login handler cannot use the edge: ${message}`,
+    hint,
+  }
+  logProblem(code, `${failure.message}. ${hint}`)
+
+  return isOutage
+    ? Response.json(failure, { status: 503, headers: retryHeaders(retryAfterMs) })
+    : Response.json(failure, { status: 500, headers: NO_STORE })
 }
 
 /**

@@ -2,7 +2,7 @@
 // is a session of the application, identified by the time at which it began. The edge stores which
 // logins have ended.
 
-import { authorize } from './authorize.ts'
+import { answerEdgeFailure, authorize } from './authorize.ts'
 import {
   checkLoginTime,
   checkUserId,
@@ -18,6 +18,9 @@ export interface LoginCalls {
    * Answers the requests of `connect(edge, { auth })` with a token, and with the identity secret if
    * the device needs it. The status is 401 if `access` is undefined, or if the login has ended. It
    * is 429 if one login keeps asking more than twice a second.
+   *
+   * It is 503 while the edge is down, and 500 if the edge refuses this server, as it does if their
+   * `TOKEN_SECRET` differs. The page is told the cause, which is also logged once a minute.
    *
    * @example
    * const handle = (request: Request) =>
@@ -70,7 +73,7 @@ export interface LoginCalls {
 
 export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginCalls {
   return {
-    authorize: (request, access) => authorize(transport, secrets, request, access),
+    authorize: (request, access) => authorize(transport, secrets, request, access).catch(answerEdgeFailure),
 
     async hasLoginEnded({ userId, loggedInAt }) {
       checkUserId('hasLoginEnded', userId)

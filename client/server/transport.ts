@@ -81,7 +81,7 @@ export class Transport {
   async callRoute<Result>(route: string, body: object): Promise<Result> {
     const response = await this.#post(route, 'application/json', JSON.stringify(body))
 
-    const answer = parseJsonBody(await response.text())
+    const answer = parseJsonBody(await this.#receive(response.text()))
     if (answer === undefined) {
       throw foreignAnswerError(this.#baseUrl)
     }
@@ -93,7 +93,7 @@ export class Transport {
   async runJob<Name extends JobName>(name: Name, input: JobInput<Name>): Promise<JobResult<Name>> {
     const job = encodeJob({ name, input })
     const response = await this.#post('jobs', 'application/octet-stream', job)
-    return decodeJobResult<Name>(new Uint8Array(await response.arrayBuffer()))
+    return decodeJobResult<Name>(new Uint8Array(await this.#receive(response.arrayBuffer())))
   }
 
   get #baseUrl(): URL {
@@ -121,11 +121,14 @@ export class Transport {
   async #sendRemotely(request: Request): Promise<Response> {
     request.headers.set('Authorization', `Bearer ${await this.#createCredential()}`)
 
-    try {
-      return await fetch(request, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) })
-    } catch (cause) {
-      throw new WaypostError('edge-unreachable', `${this.#edge} did not answer`, { cause })
-    }
+    return this.#receive(fetch(request, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) }))
+  }
+
+  /** Waits for a response or for its body. The connection can break during either. */
+  #receive<Part>(part: Promise<Part>): Promise<Part> {
+    return part.catch((cause) => {
+      throw new WaypostError('edge-unreachable', `${this.#baseUrl} did not answer`, { cause })
+    })
   }
 
   /**

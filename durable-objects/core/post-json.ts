@@ -10,13 +10,18 @@ export async function postJson(
   timeoutMs: number,
   headers: object = {},
 ): Promise<void> {
+  // `AbortSignal.timeout` cannot be cancelled, and its timer would keep the object from hibernating.
+  const timeout = new AbortController()
+  const onTimeout = () => timeout.abort(new Error(`it did not answer within ${timeoutMs} ms`))
+  const timer = setTimeout(onTimeout, timeoutMs)
+
   const response = await fetch(url, {
     method: 'POST',
     headers: { ...headers, 'Content-Type': 'application/json' },
     body: JSON.stringify(body),
     redirect: 'manual',
-    signal: AbortSignal.timeout(timeoutMs),
-  })
+    signal: timeout.signal,
+  }).finally(() => clearTimeout(timer))
 
   await response.body?.cancel()
   if (!response.ok) {

@@ -86,7 +86,11 @@ it('a running client outlasts differing secrets, as during their rotation', asyn
   const { backend } = browser
   browser.backend = withOtherSecret()
   await backend.revoke(waypost.userId ?? '')
-  await expect.poll(() => waypost.status().error?.message).toContain('have different secrets')
+  await expect.poll(() => room.state).toBe('reconnecting')
+
+  browser.requests.length = 0
+  await expect.poll(() => browser.requests.length).toBeGreaterThan(1)
+  expect(room.state).toBe('reconnecting')
 
   browser.backend = backend
   await expect.poll(() => room.state).toBe('connected')

@@ -49,7 +49,7 @@ it('reports edits and deletions of the documents that the server can open, and n
 
   const ada = await openUser(edge.url, newUser())
   await write(openDocument(ada, 'private'))
-  await write(openDocument(ada, { room: newRoom(), password: 'of this test' }))
+  await write(openDocument(ada, { room: newRoom() }, { password: 'of this test' }))
   await (await openDocument(ada, { room: newRoom() })).sync()
   await backend.readDocument(newRoom())
 

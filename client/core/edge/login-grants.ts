@@ -133,13 +133,19 @@ export class LoginGrants {
     try {
       return await this.request({ action: 'connect' }, this.closedSignal)
     } catch (error) {
-      this.#renewalError = error as WaypostError
+      // While TOKEN_SECRET is being replaced, the server and the edge briefly disagree. A client that
+      // is already running must outlast that, so it treats the error as an outage.
+      const cause = error as WaypostError
+      this.#renewalError =
+        cause.code === 'misconfigured'
+          ? new WaypostError('edge-unreachable', cause.message, { cause, hint: cause.hint })
+          : cause
 
       if (this.#renewalError.code === 'not-allowed') {
         this.reportLoginEnd(this.#renewalError)
       }
 
-      throw error
+      throw this.#renewalError
     }
   }
 

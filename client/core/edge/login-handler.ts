@@ -3,7 +3,7 @@
 // If a user is logged in, the answer is a *grant*, which has the user's id and network, and a
 // token.
 
-import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
+import type { LoginFailure, LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
@@ -24,8 +24,8 @@ export function checkAuth(auth: Auth): void {
 }
 
 /**
- * Rejects with `not-allowed` if the server refuses or redirects the request, and with
- * `edge-unreachable` after any other failure, which callers take to be temporary.
+ * Rejects with `not-allowed` if the server refuses or redirects the request, with
+ * `misconfigured` if the edge refuses the server, and with `edge-unreachable` after any other failure, which callers take to be temporary.
  */
 export function callLoginHandler(
   auth: Auth,
@@ -93,6 +93,15 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
     // The body only adds detail, so the refusal counts even if we cannot read it.
     const refusal = await readJson(response, signal).catch(() => undefined)
     throw userRefusedError(refusal as Partial<LoginRefusal> | undefined)
+  }
+
+  if (status >= 500) {
+    // The body explains a failure of the edge. Any other server error has only its status.
+    const failure = await readJson(response, signal).catch(() => undefined)
+    const { code, message, hint } = (failure ?? {}) as Partial<LoginFailure>
+    if (message && (code === 'misconfigured' || code === 'edge-unreachable')) {
+      throw new WaypostError(code, message, { hint })
+    }
   }
 
   if (!ok) {

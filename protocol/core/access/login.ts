@@ -2,7 +2,7 @@
 // `connect(edge, { auth })`, and the server answers them in `backend.authorize()`.
 //
 // The page posts a `LoginRequest` as JSON. The response is a `LoginGrant`, status 204 after signing
-// out, or an error status with a `LoginRefusal`.
+// out, or an error status with a `LoginRefusal` or a `LoginFailure`.
 //
 // A user's *identity* is the set of keys that all of their devices derive from one *secret*. The
 // action `replace` gives the user a new identity. `add-user` publishes the keys of another user who
@@ -58,6 +58,14 @@ export interface LoginGrant extends Pick<Access, 'claims' | 'rooms' | 'documents
 export interface LoginRefusal {
   readonly message: string
   readonly hint: string
+}
+
+/**
+ * The body of the response if the server cannot use its edge. That says nothing about the user. The
+ * status is 503 for `edge-unreachable`, and 500 for `misconfigured`.
+ */
+export interface LoginFailure extends LoginRefusal {
+  readonly code: 'edge-unreachable' | 'misconfigured'
 }
 
 /**

@@ -61,6 +61,7 @@ type IdentityCode =
   | 'too-many-devices'
   | 'key-changed'
   | 'signed-out'
+  | 'misconfigured'
 
 /**
  * The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives

@@ -22,7 +22,7 @@ export async function admitServer(c: EdgeContext): Promise<RequestRefusal | unde
     return {
       status: 403,
       code: 'not-allowed',
-      message: 'an open edge has no users and no server; set its TOKEN_SECRET',
+      message: "an open edge has no users and no server; give it your server's TOKEN_SECRET",
     }
   }
 
@@ -32,7 +32,10 @@ export async function admitServer(c: EdgeContext): Promise<RequestRefusal | unde
 
   const signedAtMs = await readSignedTime(c.req.raw, c.env)
   if (signedAtMs === undefined) {
-    const message = "only the application's server may do this; give it this edge's TOKEN_SECRET"
+    const hasCredential = CREDENTIAL.test(readBearer(c.req.raw) ?? '')
+    const message = hasCredential
+      ? "the application's server and the edge have different secrets; give both the same TOKEN_SECRET"
+      : "only the application's server may do this; give it this edge's TOKEN_SECRET"
     return { status: 401, code: 'not-allowed', message, ...BEARER }
   }
 
