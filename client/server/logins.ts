@@ -73,7 +73,8 @@ export interface LoginCalls {
 
 export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginCalls {
   return {
-    authorize: (request, access) => authorize(transport, secrets, request, access).catch(answerEdgeFailure),
+    authorize: (request, access) =>
+      authorize(transport, secrets, request, access).catch(answerEdgeFailure),
 
     async hasLoginEnded({ userId, loggedInAt }) {
       checkUserId('hasLoginEnded', userId)

@@ -22,9 +22,9 @@ const REFUSALS = {
 /** The calls of a `Backend` that concern the webhook. */
 export interface WebhookCalls {
   /**
-   * Returns the handler for the route that the edge's setting `DOCUMENT_WEBHOOK_URL` names. It calls
-   * the listener at least once after a room's document has changed, and at most once in ten seconds
-   * for each document. It does so for all networks.
+   * Returns the handler for the route that the edge's setting `DOCUMENT_WEBHOOK_URL` names. It
+   * calls the listener at least once after a room's document has changed, and at most once in ten
+   * seconds for each document. It does so for all networks.
    *
    * If the listener throws or takes more than 30 seconds, the edge calls again later. A request
    * without the edge's signature gets status 401.

@@ -10,7 +10,8 @@ export async function postJson(
   timeoutMs: number,
   headers: object = {},
 ): Promise<void> {
-  // `AbortSignal.timeout` cannot be cancelled, and its timer would keep the object from hibernating.
+  // `AbortSignal.timeout` cannot be cancelled, and its timer would keep the object from
+  // hibernating.
   const timeout = new AbortController()
   const onTimeout = () => timeout.abort(new Error(`it did not answer within ${timeoutMs} ms`))
   const timer = setTimeout(onTimeout, timeoutMs)

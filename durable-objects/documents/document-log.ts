@@ -65,7 +65,11 @@ import {
 
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
-interface LogSettings extends SocketSettings, ServiceEnv, WebhookSettings, RawValuesOf<typeof SETTINGS> {}
+interface LogSettings
+  extends SocketSettings,
+    ServiceEnv,
+    WebhookSettings,
+    RawValuesOf<typeof SETTINGS> {}
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
@@ -125,7 +129,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
           client.send(frame)
         }
       },
-      onStore: (client, entry) => this.#webhook?.recordEntry(client, entry, this.#server.log.roster),
+      onStore: (client, entry) =>
+        this.#webhook?.recordEntry(client, entry, this.#server.log.roster),
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
         this.#idleExpiry.recordUse(budget.payer())

@@ -35,7 +35,10 @@ it.each([
   ["another room's signature", () => sign({ body: BODY.replace('board', 'other') })],
   ['an old signature', () => sign({ ageMs: 180_000 })],
   ['a signature from the future', () => sign({ ageMs: -180_000 })],
-  ['a new time on an old signature', () => sign({ ageMs: 180_000 }).replace(/\d+/, `${Date.now()}`)],
+  [
+    'a new time on an old signature',
+    () => sign({ ageMs: 180_000 }).replace(/\d+/, `${Date.now()}`),
+  ],
 ])('answers 401 to a request with %s', async (_, signature) => {
   const listener = vi.fn()
   expect(await call(listener, signature())).toBe(401)

@@ -18,7 +18,11 @@ let listener: (change: DocumentChange) => unknown
 
 const app = createServer(async (incoming, response) => {
   const headers = incoming.headers as Record<string, string>
-  const request = new Request('http://app/', { method: 'POST', headers, body: await text(incoming) })
+  const request = new Request('http://app/', {
+    method: 'POST',
+    headers,
+    body: await text(incoming),
+  })
   const { status } = await backend.onDocumentChange(listener)(request)
   response.writeHead(status).end()
 })

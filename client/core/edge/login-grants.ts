@@ -133,8 +133,8 @@ export class LoginGrants {
     try {
       return await this.request({ action: 'connect' }, this.closedSignal)
     } catch (error) {
-      // While TOKEN_SECRET is being replaced, the server and the edge briefly disagree. A client that
-      // is already running must outlast that, so it treats the error as an outage.
+      // While TOKEN_SECRET is being replaced, the server and the edge briefly disagree. A client
+      // that is already running must outlast that, so it treats the error as an outage.
       const cause = error as WaypostError
       this.#renewalError =
         cause.code === 'misconfigured'

@@ -3,7 +3,12 @@
 // If a user is logged in, the answer is a *grant*, which has the user's id and network, and a
 // token.
 
-import type { LoginFailure, LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
+import type {
+  LoginFailure,
+  LoginGrant,
+  LoginRefusal,
+  LoginRequest,
+} from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
@@ -24,8 +29,9 @@ export function checkAuth(auth: Auth): void {
 }
 
 /**
- * Rejects with `not-allowed` if the server refuses or redirects the request, with
- * `misconfigured` if the edge refuses the server, and with `edge-unreachable` after any other failure, which callers take to be temporary.
+ * Rejects with `not-allowed` if the server refuses or redirects the request, with `misconfigured`
+ * if the edge refuses the server, and with `edge-unreachable` after any other failure, which
+ * callers take to be temporary.
  */
 export function callLoginHandler(
   auth: Auth,

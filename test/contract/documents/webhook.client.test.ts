@@ -1,4 +1,5 @@
-// Tests that the application's server hears of every change to a room's document, at a bounded rate.
+// Tests that the application's server hears of every change to a room's document, at a bounded
+// rate.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../../client/documents/index.ts'
