@@ -23,9 +23,8 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: `The examples are ${EXAMPLES.join(', ')}.`,
     options: {
       example: { help: 'Start from this example. Default: chat', value: '<name>' },
-      react: { help: 'The same as --example chat-react' },
     },
-    async run([folder = '.'], { react, example = react ? 'chat-react' : 'chat' }) {
+    async run([folder = '.'], { example = 'chat' }) {
       const { init } = await import('./init.ts')
       return init(new Project(folder), example)
     },

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join, relative, resolve, sep } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
-import { EXAMPLES, exampleFiles } from './examples.ts'
+import { EXAMPLES, exampleFiles, writeFiles } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { say } from './output.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
@@ -40,6 +40,7 @@ export function exampleSecrets(example: string): string[] {
 }
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
+const IGNORED_WITH_NEXTJS = ['.next', 'next-env.d.ts', '.env.local', 'app.sqlite']
 
 const README = `
 This app is built with Waypost. Its peers meet at the *edge*, a Cloudflare Worker that runs and is
@@ -88,10 +89,7 @@ export function init(project: Project, example: string): void {
     )
   }
 
-  for (const [name, text] of files) {
-    writeFileSync(join(folder, name), text)
-  }
-
+  writeFiles(folder, files)
   writeReadme(project)
 
   const packages = packagesImportedBy([...files.values()].join('\n'))
@@ -101,13 +99,15 @@ export function init(project: Project, example: string): void {
     writeWorkerConfig(project, files.get('worker.ts'))
   }
 
-  const secrets = exampleSecrets(example)
+  // The Next.js example starts its edge itself, and generates its secrets when it does.
+  const isNextjs = packages.includes('next')
+  const secrets = isNextjs ? [] : exampleSecrets(example)
   if (secrets.length > 0) {
     ensureDevVars(folder, secrets)
   }
 
-  ignoreInGit(folder, IGNORED)
-  install(folder)
+  ignoreInGit(folder, isNextjs ? [...IGNORED, ...IGNORED_WITH_NEXTJS] : IGNORED)
+  install(folder, isNextjs ? 'npm run dev' : 'npx waypost dev')
 }
 
 /** A README that the folder already has is kept, however its name is spelt. */
@@ -125,6 +125,10 @@ function toolsFor(files: ReadonlyMap<string, string>, packages: readonly string[
     tools.push('@types/react', '@types/react-dom')
   }
 
+  if (packages.includes('next')) {
+    tools.push('@types/node')
+  }
+
   if (files.has('tsconfig.worker.json')) {
     tools.push('@cloudflare/workers-types')
   }
@@ -132,7 +136,7 @@ function toolsFor(files: ReadonlyMap<string, string>, packages: readonly string[
   return tools
 }
 
-function install(folder: string): void {
+function install(folder: string, startCommand: string): void {
   say('Installing Vite, wrangler and Node. This downloads several hundred megabytes …')
   npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
 
@@ -144,7 +148,7 @@ function install(folder: string): void {
 
   const path = relative(process.cwd(), folder)
   const changeFolder = path === '' ? '' : `  cd ${path}\n`
-  say(`\nDone. Start the app with:\n\n${changeFolder}  npx waypost dev`)
+  say(`\nDone. Start the app with:\n\n${changeFolder}  ${startCommand}`)
 }
 
 /**
@@ -176,10 +180,13 @@ export function writeWorkerConfig(
   writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
 
-/** Returns the packages that the code imports, other than Waypost. */
+/** Returns the packages that the code imports, other than Waypost and Node's own modules. */
 function packagesImportedBy(code: string): string[] {
-  const imports = code.matchAll(/ from '((?:@[\w-]+\/)?[\w-]+)/g)
-  return [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
+  const imports = code.matchAll(/ from '((?:@[\w-]+\/)?[\w-]+)['/]/g)
+  const names = [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
+
+  // Next.js imports react-dom on the app's behalf, and its version must be that of React.
+  return names.includes('next') ? [...names, 'react-dom'] : names
 }
 
 /**

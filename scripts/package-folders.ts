@@ -26,6 +26,11 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
     ],
   },
   {
+    folder: 'examples/nextjs',
+    tsconfigs: [],
+    tests: ['test/examples/nextjs.build.test.ts'],
+  },
+  {
     folder: 'test/dht/ipfs',
     tsconfigs: ['test/dht/ipfs/tsconfig.json'],
     tests: [

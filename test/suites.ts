@@ -139,7 +139,7 @@ const INTEGRATION = [
 const WITH_CHROMIUM = [
   '**/*.browser',
   'conformance/conformance.build',
-  'examples/{functions,partykit,workspace}.build',
+  'examples/{functions,nextjs,partykit,workspace}.build',
   'faults/short.faults',
   'project/docs/first-app.build',
   'recipes/{pages,webassembly}.recipes',

@@ -60,14 +60,17 @@ function examplePage(name: string): string {
   const folder = `examples/${name}`
   const rank = (file: string) =>
     [/^main\./, /\.[jt]sx?$/, /\.html$/, /./].findIndex((it) => it.test(file))
-  const files = find(CODE, folder).sort((a, b) => rank(a) - rank(b))
-  const commands = `npx waypost init my-app --example ${name}\ncd my-app\nnpx waypost dev`
+  const files = find(CODE, folder)
+    .filter((file) => file !== 'package-lock.json')
+    .sort((a, b) => rank(a) - rank(b))
+  const start = files.includes('package.json') ? 'npm run dev' : 'npx waypost dev'
+  const commands = `npx waypost init my-app --example ${name}\ncd my-app\n${start}`
   const [picture] = find(`docs/images/examples/${name}.*`)
 
   return [
     `# ${name}`,
     ...(picture ? [`![A screenshot of the ${name} example](../${picture})`] : []),
-    ...(files.includes('index.html')
+    ...(name !== 'shared'
       ? [
           'To create your own copy of this example and run it:',
           codeBlock('sh', commands),

@@ -1,6 +1,7 @@
 // What people do in each example before its screenshot. A scene returns the page to photograph.
 
 import type { Page } from 'playwright-core'
+import { createPage, draw, notesOf, serveFonts, signUp } from '../../test/examples/nextjs-app.ts'
 import { click, converse, furnishWorkspace, type Open, shows } from './stage.ts'
 
 async function trio(open: Open, isReady = '3 here'): Promise<[Page, Page, Page]> {
@@ -77,7 +78,31 @@ function drawnCamera([wall, shirt, skin, hair]: readonly string[]): void {
 
 export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
   chat,
-  'chat-react': chat,
+
+  async nextjs(open) {
+    const options = { prepare: serveFonts }
+    const [ada, bob] = [await open('Ada', options), await open('Bob', options)]
+
+    for (const [page, name] of [
+      [ada, 'Ada'],
+      [bob, 'Bob'],
+    ] as const) {
+      await signUp(page, name)
+      await createPage(page, 'Launch plan')
+    }
+
+    await notesOf(ada).click()
+    await ada.keyboard.type('## Before Friday\n- Record the demo\nInvite the beta testers\n')
+    await shows(bob, 'Invite the beta testers')
+    await notesOf(bob).locator('p').last().click()
+    await bob.keyboard.type('Write the announcement')
+
+    await draw(ada, 'rectangle', [70, 150], [220, 230], 'Beta')
+    await draw(ada, 'ellipse', [350, 260], [520, 360], 'Launch')
+    await draw(bob, 'arrow', [225, 215], [355, 280])
+    await shows(ada, 'Write the announcement')
+    return ada
+  },
 
   async cursors(open) {
     const [panda, frog] = [await open('Calm Panda'), await open('Lucky Frog')]

@@ -5,6 +5,7 @@ import type { Page } from 'playwright-core'
 import { ensureDevVars } from '../../cli/dev-vars.ts'
 import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
+import { NextjsApp } from '../../test/examples/nextjs-app.ts'
 import type { TestBrowser } from '../../test/support/browser.ts'
 
 export const DESKTOP = { width: 1080, height: 680 }
@@ -23,13 +24,18 @@ export async function withExample(
   example: string,
   use: (open: Open) => Promise<void>,
 ): Promise<void> {
-  const app = new ExampleApp(example)
+  const app = example === 'nextjs' ? new NextjsApp() : new ExampleApp(example)
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(() => app.remove())
-  ensureDevVars(app.folder, exampleSecrets(example))
-  await app.run('vite', 'build')
 
-  const server = await app.dev('dist')
+  if (app instanceof ExampleApp) {
+    ensureDevVars(app.folder, exampleSecrets(example))
+    await app.run('vite', 'build')
+  }
+
+  const server = await (app instanceof ExampleApp
+    ? app.dev('dist')
+    : app.start({ isProduction: true }))
   cleanup.defer(async () => void (await server.stop()))
   cleanup.defer(() => browser.closePages())
   await use(async (name, { hash = '', prepare } = {}) => {

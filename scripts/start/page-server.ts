@@ -213,6 +213,7 @@ function examplePart({ name, hasServer = false }: Example, folder: string): Part
       : { script: 'start/build-example.ts', args: [name, join(folder, path)] },
     sources: [
       `examples/{${name},shared}/*`,
+      `examples/${name}/{app,components,lib}/**/*.*`,
       '{client,protocol}/**/*.ts',
       '{.,examples}/package.json',
     ],

@@ -4,6 +4,7 @@
 import { ensureDevVars } from '../../cli/dev-vars.ts'
 import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
+import { NextjsApp } from '../../test/examples/nextjs-app.ts'
 import { buildEdge } from '../build-edge.ts'
 import { writePackageScripts } from '../package-scripts.ts'
 import { dist } from '../paths.ts'
@@ -28,15 +29,24 @@ for (const event of ['SIGINT', 'SIGTERM', 'SIGHUP', 'disconnect']) {
 console.log('Building the package …')
 await Promise.all([writePackageScripts(dist), buildEdge()])
 
-const app = new ExampleApp(name)
-process.once('exit', () => app.remove())
-ensureDevVars(app.folder, exampleSecrets(name))
+if (name === 'nextjs') {
+  const app = new NextjsApp()
+  process.once('exit', () => app.remove())
 
-console.log('Building the page …')
-await app.run('vite', 'build')
+  console.log('Starting Next.js and its edge …')
+  server = app.start()
+} else {
+  const app = new ExampleApp(name)
+  process.once('exit', () => app.remove())
+  ensureDevVars(app.folder, exampleSecrets(name))
 
-console.log('Starting its server …')
-server = app.dev('dist')
+  console.log('Building the page …')
+  await app.run('vite', 'build')
+
+  console.log('Starting its server …')
+  server = app.dev('dist')
+}
+
 const { url } = await server
 process.send?.(url)
 

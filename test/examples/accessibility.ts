@@ -10,9 +10,13 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 
 /**
  * Also checks that the page fits its window. Set WAYPOST_SCREENSHOTS to a folder to see the pages
- * that have a name.
+ * that have a name. `excluded` has the selectors of parts that axe should skip.
  */
-export async function expectAccessible(page: Page, name?: string): Promise<void> {
+export async function expectAccessible(
+  page: Page,
+  name?: string,
+  excluded: readonly string[] = [],
+): Promise<void> {
   await page.evaluate(AXE)
 
   for (const colorScheme of ['dark', 'light'] as const) {
@@ -26,7 +30,7 @@ export async function expectAccessible(page: Page, name?: string): Promise<void>
 
     // Only the colors differ between the themes.
     const rules = colorScheme === 'dark' ? "runOnly: ['color-contrast']" : ''
-    const violations = `axe.run({ resultTypes: ['violations'], ${rules} })
+    const violations = `axe.run({ exclude: ${JSON.stringify(excluded)} }, { resultTypes: ['violations'], ${rules} })
       .then(({ violations }) => violations.map(({ id, nodes }) => id + ' ' + nodes[0].html))`
     expect.soft(await page.evaluate(violations)).toEqual([])
   }

@@ -54,22 +54,19 @@ const shows = (page: Page, selector: string, text: string | RegExp) =>
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 const hashOf = (page: Page) => new URL(page.url()).hash
 
-it.each(['chat', 'chat-react'])(
-  'the %s example shows typing and messages in the other tab',
-  async (example) => {
-    const [one, other] = [await open(`${example}/`), await open(`${example}/`)]
-    for (const page of [one, other]) {
-      await shows(page, '#people', '2 here')
-    }
+it('the chat example shows typing and messages in the other tab', async () => {
+  const [one, other] = [await open('chat/'), await open('chat/')]
+  for (const page of [one, other]) {
+    await shows(page, '#people', '2 here')
+  }
 
-    await one.getByRole('textbox', { name: 'Message' }).fill('<b>hello</b>')
-    await shows(other, '.typing', 'is typing')
-    await one.keyboard.press('Enter')
-    await shows(other, '.message p', '<b>hello</b>')
-    await shows(one, '.message small', 'You')
-    await expectAccessible(other)
-  },
-)
+  await one.getByRole('textbox', { name: 'Message' }).fill('<b>hello</b>')
+  await shows(other, '.typing', 'is typing')
+  await one.keyboard.press('Enter')
+  await shows(other, '.message p', '<b>hello</b>')
+  await shows(one, '.message small', 'You')
+  await expectAccessible(other)
+})
 
 it('the chat example shows a new name, a reaction and an outage', async () => {
   const [one, other] = [await open('chat/'), await open('chat/')]

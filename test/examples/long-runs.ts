@@ -12,7 +12,8 @@ async function deployAll(): Promise<LongRunResult> {
   const faults: string[] = []
   const counts: Record<string, string> = {}
 
-  for (const example of EXAMPLES) {
+  // The Next.js example is not deployed to Cloudflare.
+  for (const example of EXAMPLES.filter((name) => name !== 'nextjs')) {
     const app = new ExampleApp(example)
     try {
       await app.run('vite', 'build')

@@ -41,7 +41,8 @@ const run = (command: string, ...args: string[]) =>
  * Installation takes most of a test's time.
  */
 function init(...options: string[]): void {
-  for (const example of EXAMPLES) {
+  // Only the Next.js example has a package.json, and this folder's must stay.
+  for (const example of EXAMPLES.filter((name) => name !== 'nextjs')) {
     for (const name of exampleFiles(example).keys()) {
       rmSync(join(app, name), { force: true })
     }
@@ -90,15 +91,6 @@ it(
 
     expect(() => run('npx', 'waypost', 'init'), 'a second init would replace files').toThrow()
     expect(run('npx', 'waypost', 'deploy', '--dry-run')).toContain('--dry-run: exiting now')
-  },
-  TIMEOUT_MS,
-)
-
-it(
-  'waypost init --react: creates a chat between two tabs',
-  async () => {
-    init('--react')
-    await withApp(chat)
   },
   TIMEOUT_MS,
 )

@@ -17,10 +17,10 @@ describe.each(PACKAGE_FOLDERS)('$folder', ({ folder, tests, tsconfigs }) => {
   })
 
   it('pins the same versions as its lockfile, the root and the examples', () => {
-    const { devDependencies } = readJson(`${folder}/package.json`)
+    const { dependencies, devDependencies } = readJson(`${folder}/package.json`)
     const { packages } = readJson(`${folder}/package-lock.json`)
 
-    for (const [name, version] of Object.entries(devDependencies)) {
+    for (const [name, version] of Object.entries({ ...dependencies, ...devDependencies })) {
       expect(packages[`node_modules/${name}`].version, name).toBe(version)
       expect([version, undefined], name).toContain(testedVersion(name))
     }

@@ -162,8 +162,11 @@ describe('the documents', () => {
     [...text.matchAll(/\bnpm run (?:--?[\w-]+ )*([\w:][\w:-]*)/g)].map((match) => match[1] ?? '')
 
   it.each(documents)('%s names only npm scripts that exist', (path) => {
+    const isAboutNextjs = /nextjs/.test(path + read(path))
+    const { scripts = {} } = isAboutNextjs ? readJson('examples/nextjs/package.json') : {}
+
     for (const name of commands(read(path))) {
-      expect(Object.keys(manifest.scripts), path).toContain(name)
+      expect(Object.keys({ ...manifest.scripts, ...scripts }), path).toContain(name)
     }
   })
 

@@ -1,0 +1,6 @@
+import { SharedPage } from '@/components/shared-page.tsx'
+
+export default async function TeamPage({ params }: PageProps<'/team/[name]'>) {
+  const name = decodeURIComponent((await params).name)
+  return <SharedPage title={name} roomName={`team/${name}`} />
+}

@@ -1,0 +1,65 @@
+'use client'
+// The frame around a signed-in user's pages. The provider follows the user's id.
+import Link from 'next/link'
+import { useRouter } from 'next/navigation'
+import { createContext, type ReactNode } from 'react'
+import { useWaypost, WaypostProvider } from 'waypost/react'
+import { authClient } from '@/lib/auth-client.ts'
+import { Avatar } from './avatar.tsx'
+
+const edge = process.env.NEXT_PUBLIC_EDGE as string
+
+export const UserContext = createContext({ id: '', name: '' })
+
+export function Shell({
+  user,
+  children,
+}: {
+  user: { id: string; name: string }
+  children: ReactNode
+}) {
+  return (
+    <WaypostProvider edge={edge} auth="/api/waypost" userId={user.id}>
+      <header className="top">
+        <Link className="brand" href="/">
+          Notebook
+        </Link>
+        <nav>
+          <Link href="/">Pages</Link>
+          <Link href="/private">Private</Link>
+        </nav>
+        <Avatar name={user.name} />
+        <SignOut />
+      </header>
+      <UserContext value={user}>{children}</UserContext>
+    </WaypostProvider>
+  )
+}
+
+function SignOut() {
+  const router = useRouter()
+  const waypost = useWaypost()
+
+  async function signOut() {
+    try {
+      // This deletes the user's keys and documents from the device. It refuses if that would lose
+      // edits, or if the edge is down.
+      await waypost.signOut()
+    } catch (error) {
+      if (
+        !confirm(`Your pages stay on this device: ${(error as Error).message}. Sign out anyway?`)
+      ) {
+        return
+      }
+    }
+
+    await authClient.signOut({ fetchOptions: { throw: true } })
+    router.refresh()
+  }
+
+  return (
+    <button type="button" onClick={() => signOut().catch(alert)}>
+      Sign out
+    </button>
+  )
+}
