@@ -13,7 +13,12 @@ import { keepTrying } from './core/base/keep-trying.ts'
 import { loadCode, withDownloadTimeout } from './core/base/lazy-code.ts'
 import type { WaypostClient } from './core/client.ts'
 import { ClientHandle, enableFeature } from './core/client-handle.ts'
-import { checkPlatform, type ParsedOptions, parseOptions } from './core/client-options.ts'
+import {
+  checkHandleOptions,
+  checkPlatform,
+  type ParsedOptions,
+  parseOptions,
+} from './core/client-options.ts'
 import { loadIdentities, openParts } from './core/client-parts.ts'
 import { sendFirstRequestOfPage } from './core/edge/login-request.ts'
 import type { LoginSession } from './core/edge/login-session.ts'
@@ -43,10 +48,15 @@ export function createClient(options: ClientOptions): Waypost
 export function createClient(options: ClientOptions): Waypost {
   const isOnDevice =
     typeof location !== 'undefined' || globalThis.navigator?.product === 'ReactNative'
-  return isOnDevice ? createAndStart(options) : new ClientHandle(options, keepStarting).api
+  if (isOnDevice) {
+    return createAndStart(options)
+  }
+
+  checkHandleOptions(options)
+  return new ClientHandle(options, keepStarting).api
 }
 
-/** Throws at once if an option is invalid, which on a server waits until the client starts. */
+/** Throws at once if an option is invalid. An idle client checks most values when it starts. */
 export function createAndStart(options: ClientOptions): Waypost {
   checkPlatform()
   parseOptions(options)

@@ -48,8 +48,8 @@ export function checkPlatform(): void {
   }
 }
 
-/** Throws if an argument is invalid. */
-export function parseOptions(options: ClientOptions): ParsedOptions {
+/** Checks what a handle needs even if it never starts: the options' names, timeout and signal. */
+export function checkHandleOptions(options: ClientOptions): void {
   if (typeof options !== 'object') {
     throw new TypeError("createClient: expected options, such as { edge: '/edge' }")
   }
@@ -57,6 +57,11 @@ export function parseOptions(options: ClientOptions): ParsedOptions {
   // A caller without types may pass null, which `checkOptions` then rejects.
   const hasLogin = Boolean(options?.auth)
   checkOptions('createClient', options, [...CLIENT_OPTIONS, ...(hasLogin ? LOGIN_OPTIONS : [])])
+}
+
+/** Throws if an argument is invalid. */
+export function parseOptions(options: ClientOptions): ParsedOptions {
+  checkHandleOptions(options)
 
   const { edge, network = DEFAULT_NETWORK, relayOnly = false } = options
   if (typeof network !== 'string') {
@@ -67,7 +72,7 @@ export function parseOptions(options: ClientOptions): ParsedOptions {
     throw new RangeError(`createClient: network is not well formed: ${JSON.stringify(network)}`)
   }
 
-  if (options.replace && !options.identity && !hasLogin) {
+  if (options.replace && !options.identity && !options.auth) {
     throw new TypeError('createClient: replace needs an identity')
   }
 

@@ -17,7 +17,15 @@ import type {
 } from '../../../protocol/core/base/declarations.ts'
 import type { ChannelOptions, RoomChannel } from './channels.ts'
 import type { Handle, HandleOptions, On } from './handles.ts'
-import type { Contact, Peer, PresenceEvents, PresenceScope, RoomPeer, RoomSelf } from './peers.ts'
+import type {
+  Contact,
+  Peer,
+  PeerState,
+  PresenceEvents,
+  PresenceScope,
+  RoomPeer,
+  RoomSelf,
+} from './peers.ts'
 
 /**
  * A room, as returned by `waypost.room()`. It lists the other peers with their presence,
@@ -46,8 +54,8 @@ export interface Room<Presence extends object = AnyPresence>
    */
   readonly unapproved: readonly (Pick<Peer, 'connectionId'> & Pick<Contact, 'id' | 'userId'>)[]
   /**
-   * Your own entry, with the room's `state`. Each change produces a new object. It is undefined
-   * until you have joined.
+   * Your own entry, whose `state` is `connected` while the room is online. Each change produces a
+   * new object. It is undefined until you have joined.
    */
   readonly self: ReadyRoom<Presence>['self'] | undefined
   /**
@@ -93,7 +101,7 @@ export interface Room<Presence extends object = AnyPresence>
 
 /** A room after `await room.ready`. */
 export interface ReadyRoom<Presence extends object = AnyPresence> extends Room<Presence> {
-  readonly self: RoomSelf<Presence> & DeclaredLogin & Pick<Handle, 'state'>
+  readonly self: RoomSelf<Presence> & DeclaredLogin & { readonly state: PeerState | 'closed' }
   readonly host: RoomHost<Presence>
 }
 

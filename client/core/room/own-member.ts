@@ -17,6 +17,14 @@ import type { UpdateCounter } from './client-services.ts'
 /** What the application sees as `room.self`. */
 type Snapshot = ReadyRoom<Fields>['self']
 
+/** `room.everyone` lists us beside our peers, so our state must have the same names as theirs. */
+const PEER_STATES = {
+  loading: 'reconnecting',
+  online: 'connected',
+  offline: 'reconnecting',
+  closed: 'closed',
+} as const
+
 interface PreparedMessage {
   /** The message, with our presence if a recipient may lack it. */
   readonly bytes: Uint8Array
@@ -57,7 +65,7 @@ export class OwnMember {
   /** The value of `room.self`. It is a new object only after a change, so that React detects it. */
   get snapshot(): Snapshot {
     const { presence } = this
-    const { state } = this.#room
+    const state = PEER_STATES[this.#room.state]
     const { id, connectionId, access } = this.endpoint
     const { userId, claims } = (access ?? {}) as Omit<Contact, 'id'>
 
