@@ -1,5 +1,5 @@
 // Receives the webhook with which the edge reports that a room's document has changed.
-// protocol/documents/webhook.ts describes the request.
+// protocol/documents/crypto/webhook.ts describes the request.
 
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
@@ -7,7 +7,7 @@ import {
   type DocumentChange,
   SIGNATURE_HEADER,
   verifyWebhook,
-} from '../../protocol/documents/webhook.ts'
+} from '../../protocol/documents/crypto/webhook.ts'
 import { logProblem } from './log-problem.ts'
 import { requireTokenSecret } from './transport.ts'
 

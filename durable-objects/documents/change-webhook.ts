@@ -15,7 +15,7 @@ import {
   type DocumentChange,
   SIGNATURE_HEADER,
   signWebhook,
-} from '../../protocol/documents/webhook.ts'
+} from '../../protocol/documents/crypto/webhook.ts'
 import {
   type Change,
   type WebhookEffect,

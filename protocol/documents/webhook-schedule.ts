@@ -1,8 +1,8 @@
 // Decides when a document's Durable Object calls the application's webhook.
 //
 // 1. Every change is followed by a call that begins after it, and that the receiver accepts.
-// 2. Calls begin at least `WEBHOOK_INTERVAL_MS` apart, and never overlap. The first change after a
-//    pause is reported at once.
+// 2. Calls begin at least `WEBHOOK_INTERVAL_MS` apart, unless the object crashes during one, and
+//    never overlap. The first change after a pause is reported at once.
 // 3. Failed calls are repeated for ever, with growing pauses. A new change resets the pause, so
 //    that a document in use does not wait an hour for a receiver that has recovered.
 //
@@ -13,7 +13,7 @@
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
 import { HOUR_MS, NEVER, SECOND_MS } from '../core/base/units.ts'
-import type { DocumentChange } from './webhook.ts'
+import type { DocumentChange } from './crypto/webhook.ts'
 
 /** Minimum time between two calls for one document. It is also the pause after a first failure. */
 export const WEBHOOK_INTERVAL_MS = 10 * SECOND_MS

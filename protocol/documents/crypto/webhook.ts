@@ -1,14 +1,14 @@
 // The request with which the edge tells the application's server that a room's document has
-// changed. webhook-schedule.ts decides when it is sent.
+// changed. ../webhook-schedule.ts decides when it is sent.
 //
 // It is a POST with a `DocumentChange` as JSON. Its header `Waypost-Signature` is `TIME.MAC`: the
 // time in milliseconds, and the HMAC-SHA-256 of `TIME.BODY` in base64url. The key is derived from
 // TOKEN_SECRET, so that no signature can pass for a token or for the server's credential.
 
-import { concat, utf8 } from '../core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
-import { MINUTE_MS } from '../core/base/units.ts'
-import type { Subtle, SubtleKey } from '../core/crypto/subtle-crypto.ts'
+import { concat, utf8 } from '../../core/base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
+import { MINUTE_MS } from '../../core/base/units.ts'
+import type { Subtle, SubtleKey } from '../../core/crypto/subtle-crypto.ts'
 
 /** What the listener of `backend.onDocumentChange()` learns. It never includes content. */
 export interface DocumentChange {
