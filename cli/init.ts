@@ -57,7 +57,8 @@ Local secrets belong in \`.dev.vars\`. A deploy does not upload that file, so re
 ## Documentation
 
 The documentation of the installed version is in \`node_modules/waypost/docs\`. Start with
-[its index](node_modules/waypost/docs/README.md) or [the tutorial](node_modules/waypost/docs/tutorial.md).
+[its index](node_modules/waypost/docs/README.md) or
+[the tutorial](node_modules/waypost/docs/tutorial.md).
 
 **Coding assistants:** read that index and the guide for your task before you write code, because
 Waypost's API differs from that of similar libraries. Every error has a \`hint\`, and
