@@ -81,17 +81,17 @@ it('tells the page and the log that the secrets differ, and the device keeps its
 it('a running client outlasts differing secrets, as during their rotation', async () => {
   const browser = await new Browser(edge.url).logIn(newUser())
   const waypost = await browser.connect()
-  const room = await waypost.join(`acme/${newRoom()}`)
+  const room = await waypost.room(`acme/${newRoom()}`).ready
 
   const { backend } = browser
   browser.backend = withOtherSecret()
   await backend.revoke(waypost.userId ?? '')
-  await expect.poll(() => room.state).toBe('reconnecting')
+  await expect.poll(() => room.state).toBe('offline')
 
   browser.requests.length = 0
   await expect.poll(() => browser.requests.length).toBeGreaterThan(1)
-  expect(room.state).toBe('reconnecting')
+  expect(room.state).toBe('offline')
 
   browser.backend = backend
-  await expect.poll(() => room.state).toBe('connected')
+  await expect.poll(() => room.state).toBe('online')
 })

@@ -5,7 +5,11 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { openDocument } from '../../client/documents/index.ts'
+import {
+  openDocument,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import { type Backend, createBackend, type DocumentChange } from '../../client/server/index.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
@@ -40,7 +44,7 @@ afterAll(() => {
   return edge.stop()
 })
 
-async function write(opening: ReturnType<typeof openDocument>): Promise<void> {
+async function write(opening: Promise<SharedDocument>): Promise<void> {
   const document = await opening
   document.doc.getText().insert(0, 'Hello')
   await document.sync()
@@ -52,12 +56,12 @@ it('reports edits and deletions of the documents that the server can open, and n
   const [edited, written, deleted] = [`acme/${newRoom()} ü/?`, newRoom(), newRoom()]
 
   const ada = await openUser(edge.url, newUser())
-  await write(openDocument(ada, 'private'))
-  await write(openDocument(ada, { room: newRoom() }, { password: 'of this test' }))
-  await (await openDocument(ada, { room: newRoom() })).sync()
+  await write(openPrivateDocument(ada, 'private').ready)
+  await write(openDocument(ada.room(newRoom(), { password: 'of this test' })).ready)
+  await (await openDocument(ada.room(newRoom())).ready).sync()
   await backend.readDocument(newRoom())
 
-  await write(openDocument(ada, { room: edited }))
+  await write(openDocument(ada.room(edited)).ready)
   await expect.poll(() => changes.length).toBe(1)
 
   const acme = createBackend({ TOKEN_SECRET }, { edge: edge.url, network: 'acme' })
@@ -80,7 +84,7 @@ it('calls again by itself if the edge is killed during a call', async () => {
   listener = () => new Promise(() => called.resolve())
 
   const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
-  await write(openDocument(ada, { room }))
+  await write(openDocument(ada.room(room)).ready)
   await called.promise
   await ada.close()
   await edge.kill()

@@ -18,7 +18,7 @@ it('reports edits at most once in ten seconds, and the last one even after hours
   await using edge = await startCloudEdge({ vars, cloud: { latencyMs: 0 } })
 
   const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
-  const document = await openDocument(ada, { room: 'board' })
+  const document = await openDocument(ada.room('board')).ready
   const type = () => {
     document.doc.getText().insert(0, 'secret')
     return document.sync()

@@ -60,7 +60,12 @@ it('joins a room and a topic that were opened during an outage, once that is ove
 
   const outage = { state: 'offline', error: expect.objectContaining({ code: 'edge-unreachable' }) }
   expect([room, topic]).toMatchObject([outage, outage])
-  expect([ready.code, early.code, room.self, room.host]).toEqual(['pending', 'timeout', undefined, undefined])
+  expect([ready.code, early.code, room.self, room.host]).toEqual([
+    'pending',
+    'timeout',
+    undefined,
+    undefined,
+  ])
 
   page.device.goOnline()
   await team.advance(30 * SECOND)
@@ -107,5 +112,10 @@ it.each(['room', 'client'])('never joins if the %s is closed at once', async (cl
   const ready = watch(page, () => room.ready)
   await team.advance(MINUTE)
 
-  expect([room.state, room.error, ready.code, ada.events]).toEqual(['closed', undefined, 'closed', []])
+  expect([room.state, room.error, ready.code, ada.events]).toEqual([
+    'closed',
+    undefined,
+    'closed',
+    [],
+  ])
 })

@@ -55,21 +55,26 @@ describe('in a page', () => {
     { listener: 'none', expected: ['signed-out'] },
     { listener: 'state', expected: [] },
     { listener: 'onSignedOut', expected: [] },
-  ])('logs a refusal once, unless it is heard (listener: $listener)', async ({ listener, expected }) => {
-    const onSignedOut = vi.fn()
-    const options = listener === 'onSignedOut' && { onSignedOut }
-    const waypost = createClient({ edge, ...login, ...options })
-    const rooms = [waypost.room('lobby'), waypost.room('kitchen')]
-    if (listener === 'state') {
-      rooms[1]?.on('state', () => {})
-    }
+  ])(
+    'logs a refusal once, unless it is heard (listener: $listener)',
+    async ({ listener, expected }) => {
+      const onSignedOut = vi.fn()
+      const options = listener === 'onSignedOut' && { onSignedOut }
+      const waypost = createClient({ edge, ...login, ...options })
+      const rooms = [waypost.room('lobby'), waypost.room('kitchen')]
+      if (listener === 'state') {
+        rooms[1]?.on('state', () => {})
+      }
 
-    await expect.poll(() => onSignedOut.mock.calls.length === (options ? 1 : 0) && waypost.state).toBe('closed')
+      await expect
+        .poll(() => onSignedOut.mock.calls.length === (options ? 1 : 0) && waypost.state)
+        .toBe('closed')
 
-    expect(rooms.map(({ error }) => error?.code)).toEqual(['signed-out', 'signed-out'])
-    expect(waypost.room('later')).toMatchObject({ state: 'closed', error: waypost.error })
-    expect(logged).toEqual(expected)
-  })
+      expect(rooms.map(({ error }) => error?.code)).toEqual(['signed-out', 'signed-out'])
+      expect(waypost.room('later')).toMatchObject({ state: 'closed', error: waypost.error })
+      expect(logged).toEqual(expected)
+    },
+  )
 
   it('shows a download that fails, and starts once it works', async () => {
     const repair = failImportsOf('client/core/debug-log.ts')
