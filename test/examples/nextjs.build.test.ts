@@ -219,9 +219,17 @@ it('leaves nothing of a user when another signs in without a reload', async () =
   await write(ada, 'Goodbye')
   await hasNote(bob, 'Goodbye')
 
+  const otherTab = await ada.context().newPage()
+  await serveFonts(otherTab)
+  await otherTab.goto(`${server.url}/private`)
+  await hasNote(otherTab, 'My diary')
+
   const { loads } = traffic
   await ada.getByRole('button', { name: 'Sign out' }).click()
-  await ada.getByRole('heading', { name: 'Sign in' }).waitFor()
+  for (const page of [ada, otherTab]) {
+    await page.getByRole('heading', { name: 'Sign in' }).waitFor()
+  }
+  await otherTab.close()
 
   await shows(bob, '1 here')
   await expect.poll(() => traffic.sockets.filter((socket) => !socket.isClosed())).toEqual([])

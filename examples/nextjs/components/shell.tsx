@@ -2,7 +2,7 @@
 // The frame around a signed-in user's pages. The provider follows the user's id.
 import Link from 'next/link'
 import { useRouter } from 'next/navigation'
-import { createContext, type ReactNode } from 'react'
+import { createContext, type ReactNode, useEffect } from 'react'
 import { useWaypost, WaypostProvider } from 'waypost/react'
 import { authClient } from '@/lib/auth-client.ts'
 import { Avatar } from './avatar.tsx'
@@ -18,6 +18,16 @@ export function Shell({
   user: { id: string; name: string }
   children: ReactNode
 }) {
+  const router = useRouter()
+  const { data: login, isPending } = authClient.useSession()
+
+  // The user may sign out in another tab, or the session may expire.
+  useEffect(() => {
+    if (!isPending && login?.user.id !== user.id) {
+      router.refresh()
+    }
+  }, [isPending, login, user.id, router])
+
   return (
     <WaypostProvider edge={edge} auth="/api/waypost" userId={user.id}>
       <header className="top">
