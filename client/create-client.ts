@@ -11,6 +11,7 @@ import { orAborted } from '../protocol/core/base/promises.ts'
 import type { ClientOptions, LoggedInWaypost, ReadyWaypost, Waypost } from './core/api.ts'
 import { keepTrying } from './core/base/keep-trying.ts'
 import { loadCode, withDownloadTimeout } from './core/base/lazy-code.ts'
+import { isOnDevice } from './core/base/platform.ts'
 import type { WaypostClient } from './core/client.ts'
 import { ClientHandle, enableFeature } from './core/client-handle.ts'
 import {
@@ -46,9 +47,7 @@ export function createClient(
 ): Waypost<LoggedInWaypost>
 export function createClient(options: ClientOptions): Waypost
 export function createClient(options: ClientOptions): Waypost {
-  const isOnDevice =
-    typeof location !== 'undefined' || globalThis.navigator?.product === 'ReactNative'
-  if (isOnDevice) {
+  if (isOnDevice()) {
     return createAndStart(options)
   }
 

@@ -1,32 +1,22 @@
-// `waypost/react`. No context provider is needed, because each hook takes its client, room or
-// document as an argument. The hooks of optional features import their feature when they are first
-// used, so a page downloads only what it needs.
+'use client'
+
+// `waypost/react`. The hooks of optional features import their feature when they are first used, so
+// a page downloads only what it needs. The directive lets a server component render the provider.
 //
 // `useDevices` is defined here rather than in react/, because only the files that assemble the
 // client may import users/api.ts.
 
+import { useEffect } from 'react'
 import { sleep } from '../protocol/core/base/promises.ts'
-import type { Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
-import {
-  type FollowList,
-  type ListStatus,
-  type Pending,
-  useList,
-  useRefreshAfterOutage,
-  useStatus,
-} from './react/index.ts'
+import { type FollowList, type ListStatus, useList, useStatus } from './react/index.ts'
 import type { Device } from './users/api.ts'
 
 export {
   type AttachmentStatus,
-  type ClientStatus,
-  type DocumentDetails,
   type FileTransfer,
-  type HandleStatus,
   type HookError,
   type ListStatus,
-  type Pending,
   useAttachment,
   useChannel,
   useContent,
@@ -40,6 +30,8 @@ export {
   usePeers,
   usePeople,
   usePresence,
+  usePrivateDocument,
+  useRetry,
   useRoom,
   useSelf,
   useStatus,
@@ -47,6 +39,8 @@ export {
   useTransfers,
   useValue,
   useWaypost,
+  WaypostProvider,
+  type WaypostProviderProps,
 } from './react/index.ts'
 
 /**
@@ -56,7 +50,7 @@ export {
 const DEVICES_REFRESH_MS = 15_000
 
 /** Shows the list again and again, until the signal aborts the sleep. */
-const followDevices: FollowList<Waypost, Device> = async (waypost, show, signal) => {
+const followDevices: FollowList<Device> = async (waypost, show, signal) => {
   const { listDevices } = await loadCode(() => import('./users/api.ts'))
   for (;;) {
     show(await listDevices(waypost))
@@ -72,13 +66,20 @@ const followDevices: FollowList<Waypost, Device> = async (waypost, show, signal)
  * seconds, and after an outage.
  *
  * @example
- * const [devices, { refresh }] = useDevices(waypost)
+ * const [devices, { refresh }] = useDevices()
  * const remove = (id: string) => removeDevice(waypost, id).then(refresh)
  */
-export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | undefined, ListStatus] {
-  const [isOnline] = useStatus(waypost, ({ online }) => online)
-  const [devices, status] = useList(waypost, followDevices)
-  useRefreshAfterOutage(status, isOnline)
+export function useDevices(): [readonly Device[] | undefined, ListStatus] {
+  const [devices, status] = useList('useDevices', followDevices)
+  const isOnline = useStatus(({ online }) => online)
+
+  // The end of an outage comes sooner than the next retry.
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a new error must not cause a reload
+  useEffect(() => {
+    if (isOnline && status.error) {
+      status.refresh()
+    }
+  }, [isOnline])
 
   return [devices, status]
 }

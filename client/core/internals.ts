@@ -24,9 +24,9 @@ export type { RoomLink } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
 export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage } from './host/early-storage.ts'
-export { delayClientUntil, getClientHandle } from './client-handle.ts'
+export { ClientHandle, delayClientUntil, getClientHandle } from './client-handle.ts'
 export { mergePresence } from './base/presence.ts'
-export { delayClose, getOpenHandle, SharedResource } from './base/handles.ts'
+export { delayClose, getOpenHandle, reportedErrors, SharedResource } from './base/handles.ts'
 export { keepTrying } from './base/keep-trying.ts'
 export { getOpenRoom } from './room/open-room.ts'
 export { withDownloadTimeout } from './base/lazy-code.ts'
@@ -42,7 +42,13 @@ export {
   type ProcessSignal,
   type StorageEntry,
 } from './identity/storage.ts'
-export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'
+export {
+  isOnDevice,
+  isServer,
+  lockLostError,
+  openTabChannel,
+  requireSubtle,
+} from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.
 export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time } from './base/clock.ts'

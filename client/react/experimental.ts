@@ -1,57 +1,49 @@
-// `waypost/experimental/react`: the hook for agreements, which are experimental. It imports that
-// feature when it is first used.
+'use client'
 
+// `waypost/experimental/react`: the hook for agreements, which are experimental.
+
+import { useContext } from 'react'
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
-import { loadCode, type Waypost } from '../core/index.ts'
-import type { HandleKind } from './handle-kind.ts'
-import type { HandleStatus, Pending } from './types.ts'
-import { useHandle } from './use-handle.ts'
+import { loadCode } from '../core/index.ts'
+import { ClientContext } from './provider.ts'
+import { useValue } from './use-events.ts'
+import { useFeatureHandle, waitUntilReady } from './use-handle.ts'
+import { useLatest } from './values.ts'
 
 /**
- * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide
- * one.
- */
-type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
-
-/** The details of an agreement that `useAgreement` returns beside it. */
-type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
-
-/** `useHandle` waits until it has a name. A scope has only one agreement, so any name will do. */
-const HANDLE_NAME = 'agreement'
-
-/** Tells `useHandle` how to open an agreement, and when to render again. */
-const AGREEMENTS: HandleKind<
-  AgreementScope,
-  string,
-  AgreementOptions,
-  Agreement,
-  AgreementDetails
-> = {
-  async open(scope, _name, options) {
-    const code = await loadCode(() => import('../agreement/index.ts'))
-    return code.openAgreement(scope, options)
-  },
-  watch: (agreement, onChange) => [
-    agreement.on('state', onChange),
-    agreement.on('decision', onChange),
-  ],
-  read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
-  // The hook keeps returning a closed agreement, so that its decisions can still be shown.
-  isReadableWhenClosed: true,
-}
-
-/**
- * Opens the agreement of a room, or that of the network, while the component is mounted. Read its
- * decisions with `useValue`.
+ * Opens the agreement of a room, or with a client that of the network, while the component is
+ * mounted. It is undefined until it is open, and a refusal is thrown. The component re-renders when
+ * its state or members change. Read its decisions with `useValue`.
  *
  * @example
- * const [agreement, { members }] = useAgreement<string>(room)
+ * const agreement = useAgreement<string>(room)
  * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
  */
 export function useAgreement<Value = unknown>(
-  scope: Pending<AgreementScope>,
-  options?: AgreementOptions<Value>,
-): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
-  const [agreement, status] = useHandle(AGREEMENTS, scope, HANDLE_NAME, options as AgreementOptions)
-  return [agreement as Agreement<Value> | undefined, status]
+  scope: Parameters<typeof openAgreement>[0] | undefined,
+  options: AgreementOptions<Value> = {},
+): Agreement<Value> | undefined {
+  const waypost = useContext(ClientContext)
+  const { approve } = options
+  const latestApprove = useLatest(approve)
+
+  const request = scope && {
+    parent: scope,
+    key: 'agreement',
+    isExclusive: true, // Each component has its own say through `approve`.
+    waypost,
+    async open(signal: AbortSignal) {
+      const code = await loadCode(() => import('../agreement/index.ts'))
+      await waitUntilReady(scope, signal)
+
+      const callLatest: typeof approve = (...args) =>
+        (latestApprove.current ?? approve)?.(...args) ?? false
+      return code.openAgreement(scope, { ...options, ...(approve && { approve: callLatest }) })
+    },
+  }
+
+  const agreement = useFeatureHandle(request)
+  useValue(agreement, 'decision', ({ members, canVote }) => [members, canVote])
+
+  return agreement
 }

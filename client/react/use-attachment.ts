@@ -5,8 +5,9 @@ import { useCallback, useEffect, useState } from 'react'
 import type { Attachment } from '../attachments.ts'
 import { loadCode } from '../core/index.ts'
 import type { Waypost } from '../index.ts'
-import type { HookError, Pending } from './types.ts'
-import { useResolved, useSelected } from './values.ts'
+import { useClient } from './provider.ts'
+import type { HookError } from './types.ts'
+import { useSelected } from './values.ts'
 
 /** The second result of `useAttachment`. */
 export interface AttachmentStatus {
@@ -56,14 +57,13 @@ const LOCATION_FIELDS = ['id', 'document', 'room'] as const
  *
  * @example
  * const photo = useContent(notes, (doc) => doc.getMap<Attachment>('files').get('photo'))
- * const [url, { progress, error }] = useAttachment(waypost, photo)
+ * const [url, { progress, error }] = useAttachment(photo)
  */
 export function useAttachment(
-  client: Pending<Waypost>,
   attachment: Attachment | null | undefined,
   { maxBytes }: { readonly maxBytes?: number } = {},
 ): [string | undefined, AttachmentStatus] {
-  const [waypost, clientError] = useResolved(client)
+  const waypost = useClient('useAttachment')
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
   const download = useDownload(waypost, attachment, { attempt, maxBytes })
@@ -91,7 +91,7 @@ export function useAttachment(
 
   const isWaitingForUpload = failure?.error.code === 'not-uploaded'
   const isWaiting = isWaitingForEdge || isWaitingForUpload
-  const error = isWaiting ? undefined : (failure?.error ?? clientError)
+  const error = isWaiting ? undefined : failure?.error
   const status = { isWaitingForEdge, isWaitingForUpload, error, retry }
   if (download.kind === 'done') {
     return [download.url, { ...status, progress: 1 }]
@@ -102,7 +102,7 @@ export function useAttachment(
 
 /** Starts a new download whenever the client, the file's content or one of the options changes. */
 function useDownload(
-  waypost: Waypost | undefined,
+  waypost: Waypost,
   attachment: Attachment | null | undefined,
   { attempt, maxBytes }: { attempt: number; maxBytes: number | undefined },
 ): DownloadState {
@@ -112,7 +112,7 @@ function useDownload(
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `downloadId` stands for the attachment, which may be a new object in each render
   useEffect(() => {
-    if (waypost === undefined || !attachment) {
+    if (!attachment) {
       return
     }
 

@@ -15,53 +15,34 @@ import type {
   NameArgument,
 } from '../core/index.ts'
 import type { Channel, ChannelOptions, Room, RoomChannel, RoomPeer, Waypost } from '../index.ts'
-import type { HookError, Pending } from './types.ts'
-import { useResolved } from './values.ts'
-
-type ChannelResult<Opened> = [Opened | undefined, { readonly error: HookError | undefined }]
 
 /**
- * Returns one of the client's own channels, which carry mail. Use `useListener` to receive its
- * messages.
+ * Returns a channel of a room. Use `useListener` to receive its messages.
  *
  * @example
- * const [mail] = useChannel(waypost, 'mail')
- * useListener(mail, 'message', (text, { from }) => console.log(from.userId, text))
+ * const chat = useChannel(room, 'chat')
+ * useListener(chat, 'message', (text, { from }) => console.log(from.id, text))
  */
-export function useChannel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
-  owner: Pending<Waypost>,
-  name: NameArgument<Name> | null | undefined,
-  options?: ChannelOptions<DeclaredMessage<Name, Message>>,
-): ChannelResult<Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>>>
-
-/** Returns a channel of a room. Use `useListener` to receive its messages. */
 export function useChannel<
   Message = unknown,
   Reply = unknown,
   Presence extends object = DeclaredPresence,
   Name extends ChannelName = never,
 >(
-  owner: Room<Presence> | undefined,
-  name: NameArgument<Name> | null | undefined,
+  owner: Room<Presence>,
+  name: NameArgument<Name>,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
-): ChannelResult<
-  RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, RoomPeer<Presence>>
->
-
+): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, RoomPeer<Presence>>
+/** Returns one of the client's own channels. Pass `openMail(waypost)` to reach offline peers too. */
+export function useChannel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
+  owner: Pick<Waypost, 'channel'>,
+  name: NameArgument<Name>,
+  options?: ChannelOptions<DeclaredMessage<Name, Message>>,
+): Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>>
 export function useChannel(
-  pending: Pending<{ channel(name: string, options?: object): unknown }>,
-  name: string | null | undefined,
+  owner: { channel(name: string, options?: object): unknown },
+  name: string,
   options?: object,
-) {
-  const [owner, error] = useResolved(pending)
-  if (name === undefined || name === null) {
-    return [undefined, { error }]
-  }
-
-  try {
-    return [owner?.channel(name, options), { error }]
-  } catch (invalidArgument) {
-    // Hooks report errors in their result, because throwing would break the render.
-    return [undefined, { error: invalidArgument }]
-  }
+): unknown {
+  return owner.channel(name, options)
 }

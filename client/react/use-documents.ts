@@ -1,146 +1,131 @@
-// The hooks for shared documents. They import that feature when they are first used.
+// The hooks for shared documents.
 
+import { useContext } from 'react'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
-import { type DeclaredPresence, loadCode, type Room, type Waypost } from '../core/index.ts'
+import { type DeclaredPresence, loadCode, type Room } from '../core/index.ts'
 import type {
-  DocumentMember,
   DocumentOptions,
-  DocumentRoom,
   ListedDocument,
+  PrivateDocument,
+  PrivateDocumentOptions,
+  ReadyDocument,
+  RoomDocument,
   SharedDocument,
 } from '../documents/index.ts'
-import type { HandleKind } from './handle-kind.ts'
-import type { HandleStatus, ListStatus, Pending } from './types.ts'
-import { useHandle } from './use-handle.ts'
+import { ClientContext, useClient } from './provider.ts'
+import type { ListStatus } from './types.ts'
+import { useValue } from './use-events.ts'
+import { useFeatureHandle } from './use-handle.ts'
 import { type FollowList, useList } from './use-list.ts'
-import { useResolved, useSelected } from './values.ts'
+import { useSelected } from './values.ts'
 
 export const loadDocuments = () => loadCode(() => import('../documents/index.ts'))
 
-/** The status and members of a document, which `useDocument` returns beside it. */
-export type DocumentDetails = Pick<SharedDocument, 'role' | 'saved'> & {
-  readonly members: DocumentMember[]
-}
-
-type JoinedRoom = Pick<Room, 'name' | 'state'>
-/** `{ room }` refers to a room's document by the name of that room. */
-type DocumentName = string | { readonly room: string }
-
-/** A document is opened either on a client, by its name, or on a room, which has only one. */
-type Parent = Waypost | JoinedRoom
-type Target = { readonly kind: 'named'; readonly name: DocumentName } | { readonly kind: 'of-room' }
-
-async function loadAndOpenDocument(
-  parent: Parent | Promise<Parent>,
-  target: Target,
-  options: DocumentOptions,
-): Promise<SharedDocument> {
-  const { openDocument } = await loadDocuments()
-
-  // `openDocument` accepts the promise of a client, but a room must already have been joined.
-  return target.kind === 'of-room'
-    ? openDocument((await parent) as JoinedRoom, options)
-    : openDocument(parent as Waypost | Promise<Waypost>, target.name, options)
-}
-
-/** Tells `useHandle` how to open a document, when to render again, and what its status is. */
-const documentKind: HandleKind<Parent, Target, DocumentOptions, SharedDocument, DocumentDetails> = {
-  open: loadAndOpenDocument,
-  openEarly: loadAndOpenDocument, // Used instead of `open` if the parent is a promise.
-  watch: (document, onChange) =>
-    (['state', 'status', 'members'] as const).map((event) => document.on(event, onChange)),
-  read: ({ state, error, role, saved, members }) => ({
-    state,
-    error,
-    role,
-    saved,
-    members: members.list(),
-  }),
-  isReadableWhenClosed: true,
-  // A document whose edits have been discarded closes with this error, and we open a fresh copy.
-  reopensAfter: 'discarded',
-}
+/** A component that suspends loses its state, so it cannot bring a Y.Doc of its own. */
+type HookOptions<Options> = Omit<Options, 'doc' | 'signal'>
+type WithoutSuspense<Options> = HookOptions<Options> & { readonly suspend: false }
+type AnyOptions = PrivateDocumentOptions & { readonly suspend?: boolean }
 
 /**
- * Opens a document while the component is mounted. The component re-renders when the document's
- * status or members change, but not on every edit. Use `useContent` or an editor to show the
- * content. After edits have been discarded, the hook opens a new copy. A document that closes with
- * an error of its own, such as `removed`, is still returned, so that its content can be shown.
+ * Opens a room's document while the component is mounted, and suspends until it has its content,
+ * from this device or from the edge. If it closes before that, the hook throws its error. If it
+ * closes later, it is still returned, so that an editor can go on showing it.
  *
- * Given the result of `connect()`, it returns this device's copy while the client starts.
+ * The component re-renders when `state`, `error`, `role` or `saved` changes, but not on every edit.
+ * Use `useContent` or an editor to show the content. After edits have been discarded, the hook opens
+ * a new copy.
  *
  * @example
- * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
+ * const board = useDocument(useRoom('board'))
+ * return <p>Saved in: {board.saved}</p>
  */
 export function useDocument<Presence extends object = DeclaredPresence>(
-  waypost: Pending<Waypost>,
-  document: string | { readonly room: string } | null | undefined,
-  options?: DocumentOptions<Presence>,
-): [SharedDocument<Presence> | undefined, HandleStatus & Partial<DocumentDetails>]
+  room: Room<Presence>,
+  options?: HookOptions<DocumentOptions>,
+): ReadyDocument<RoomDocument<Presence>>
 /**
- * Opens a room's document, once the room has been joined. To show this device's copy offline too,
- * call `useDocument(waypost, { room: 'board' })` instead.
+ * With `suspend: false`, it returns the document while that is still `loading`, and also if it is
+ * refused. It returns undefined on a server, while the code for documents downloads, and while there
+ * is no room.
+ */
+export function useDocument<Presence extends object = DeclaredPresence>(
+  room: Room<Presence> | undefined,
+  options: WithoutSuspense<DocumentOptions>,
+): RoomDocument<Presence> | undefined
+export function useDocument(room: Room | undefined, options: AnyOptions = {}): unknown {
+  return useOpenDocument('useDocument', room, '', options, (code, documentOptions) =>
+    code.openDocument(room as Room, documentOptions),
+  )
+}
+
+/**
+ * Like `useDocument`, but opens a private document by its name or URL. The component also re-renders
+ * when its members change.
  *
  * @example
- * const [room] = useRoom(waypost, 'board')
- * const [board, { role }] = useDocument(room)
+ * const notes = usePrivateDocument('notes')
+ * return <p>{notes.members.list().length} members</p>
  */
-export function useDocument<Presence extends object = DeclaredPresence>(
-  room: Pending<DocumentRoom<Presence>>,
-  options?: Omit<DocumentOptions<Presence>, 'password'>,
-): [SharedDocument<Presence> | undefined, HandleStatus & Partial<DocumentDetails>]
-export function useDocument(
-  parent: Pending<Parent>,
-  ...rest: LaterArguments
-): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
-  const isForRoom = useIsRoomForm(parent, rest)
-  const { target, options } = isForRoom ? parseRoomForm(rest) : parseNamedForm(rest)
-
-  return useHandle(documentKind, parent, target, options)
-}
-
-/** The arguments after the first one, in either form of `useDocument`. */
-type LaterArguments = [
-  nameOrOptions?: DocumentName | DocumentOptions | null | undefined,
-  optionsAfterName?: DocumentOptions | undefined,
-]
-
+export function usePrivateDocument<Presence extends object = DeclaredPresence>(
+  nameOrUrl: string,
+  options?: HookOptions<PrivateDocumentOptions<Presence>>,
+): ReadyDocument<PrivateDocument<Presence>>
 /**
- * Tells the room form, `useDocument(room, options?)`, from the named form,
- * `useDocument(waypost, name, options?)`. The parent may still be a promise, so we go by the other
- * arguments wherever we can.
+ * With `suspend: false`, it returns the document while that is still `loading`, so that a user can
+ * start a new one offline.
  */
-function useIsRoomForm(parent: Pending<Parent>, rest: LaterArguments): boolean {
-  const [second] = rest
+export function usePrivateDocument<Presence extends object = DeclaredPresence>(
+  nameOrUrl: string | null | undefined,
+  options: WithoutSuspense<PrivateDocumentOptions<Presence>>,
+): PrivateDocument<Presence> | undefined
+export function usePrivateDocument(
+  nameOrUrl: string | null | undefined,
+  options: AnyOptions = {},
+): unknown {
+  const waypost = useClient('usePrivateDocument')
+  const parent = nameOrUrl === undefined || nameOrUrl === null ? undefined : waypost
+  const name = nameOrUrl as string
 
-  // The only object that is a name, and not options, is `{ room }`.
-  const isSecondOptions = typeof second === 'object' && second !== null && !('room' in second)
+  const document = useOpenDocument('usePrivateDocument', parent, name, options, (code, rest) =>
+    code.openPrivateDocument(waypost, name, rest),
+  )
+  useValue(document, 'members', ({ members }) => members.list())
 
-  // A lone `undefined` may be missing options, or a name that is not known yet. So we have to wait
-  // for the parent, which is a client if it has `join`.
-  const isAmbiguous = rest.length === 1 && second === undefined
-  const [resolvedParent] = useResolved(isAmbiguous ? parent : undefined)
-  const isParentRoom = resolvedParent !== undefined && !('join' in resolvedParent)
-
-  return rest.length === 0 || isSecondOptions || isParentRoom
+  return document
 }
 
-interface DocumentRequest {
-  /** Undefined while there is nothing to open. */
-  readonly target: Target | undefined
-  readonly options: DocumentOptions | undefined
-}
-
-function parseRoomForm([options]: LaterArguments): DocumentRequest {
-  return { target: { kind: 'of-room' }, options: options as DocumentOptions | undefined }
-}
-
-function parseNamedForm([name, options]: LaterArguments): DocumentRequest {
-  if (name === undefined || name === null) {
-    return { target: undefined, options }
+function useOpenDocument<Document extends SharedDocument>(
+  caller: string,
+  parent: object | undefined,
+  name: string,
+  { suspend = true, ...options }: AnyOptions,
+  open: (code: Awaited<ReturnType<typeof loadDocuments>>, options: AnyOptions) => Document,
+): Document | undefined {
+  if (parent === undefined && suspend) {
+    throw new TypeError(`${caller}: the first argument is missing, which needs \`suspend: false\``)
   }
 
-  return { target: { kind: 'named', name: name as DocumentName }, options }
+  if (options.doc !== undefined) {
+    throw new TypeError(`${caller}: there is no option \`doc\`; use the \`doc\` of the result`)
+  }
+
+  const waypost = useContext(ClientContext)
+  const request = parent && {
+    parent,
+    key: JSON.stringify(['document', name, options.version]),
+    waypost,
+    open: async () => open(await loadDocuments(), options),
+    reopensAfter: ({ code }: WaypostError) => code === 'discarded',
+  }
+
+  const document = useFeatureHandle(request, suspend)
+  useSelected(document, {
+    watch: (source, onChange) => [source.on('status', onChange)],
+    select: ({ role, saved, error }) => [role, saved, error],
+  })
+
+  return document
 }
 
 /**
@@ -151,7 +136,16 @@ function parseNamedForm([name, options]: LaterArguments): DocumentRequest {
  * const todos = useContent(notes, (doc) => doc.getArray<string>('todos').toArray())
  */
 export function useContent<Value>(
-  document: SharedDocument<object> | undefined,
+  document: SharedDocument,
+  select: (doc: SharedDocument['doc']) => Value,
+): Value
+/** Returns undefined while there is no document. */
+export function useContent<Value>(
+  document: SharedDocument | undefined,
+  select: (doc: SharedDocument['doc']) => Value,
+): Value | undefined
+export function useContent<Value>(
+  document: SharedDocument | undefined,
   select: (doc: SharedDocument['doc']) => Value,
 ): Value | undefined {
   const watch = (doc: SharedDocument['doc'], onChange: () => void) => {
@@ -162,7 +156,7 @@ export function useContent<Value>(
   return useSelected(document?.doc, { watch, select })
 }
 
-const followDocuments: FollowList<Waypost, ListedDocument> = async (waypost, show, signal) => {
+const followDocuments: FollowList<ListedDocument> = async (waypost, show, signal) => {
   const { watchDocuments } = await loadDocuments()
   signal.throwIfAborted()
 
@@ -177,10 +171,8 @@ const followDocuments: FollowList<Waypost, ListedDocument> = async (waypost, sho
  * it loads, and then stays up to date.
  *
  * @example
- * const [documents = []] = useDocuments(waypost)
+ * const [documents = []] = useDocuments()
  */
-export function useDocuments(
-  waypost: Pending<Waypost>,
-): [readonly ListedDocument[] | undefined, ListStatus] {
-  return useList(waypost, followDocuments)
+export function useDocuments(): [readonly ListedDocument[] | undefined, ListStatus] {
+  return useList('useDocuments', followDocuments)
 }

@@ -2,8 +2,7 @@
 
 import { useEffect } from 'react'
 import type { On } from '../index.ts'
-import type { Pending } from './types.ts'
-import { useLatest, useResolved, useSelected } from './values.ts'
+import { useLatest, useSelected } from './values.ts'
 
 /**
  * Listens to an event of a client, a room, a channel or any other handle while the component is
@@ -11,22 +10,21 @@ import { useLatest, useResolved, useSelected } from './values.ts'
  *
  * @example
  * const [lines, setLines] = useState<string[]>([])
- * useListener(room?.channel<string>('chat'), 'message', (text) =>
+ * useListener(room.channel<string>('chat'), 'message', (text) =>
  *   setLines((lines) => [...lines, text]),
  * )
  */
 export function useListener<Events, Name extends keyof Events>(
-  source: Pending<{ readonly on: On<Events> }>,
+  source: { readonly on: On<Events> } | undefined,
   event: Name,
   listener: Events[Name],
 ): void {
-  const [emitter] = useResolved(source)
   const latest = useLatest(listener as (...args: unknown[]) => unknown)
 
   useEffect(() => {
     const callLatest = (...args: unknown[]) => latest.current(...args)
-    return emitter?.on(event, callLatest as Events[Name])
-  }, [emitter, event, latest])
+    return source?.on(event, callLatest as Events[Name])
+  }, [source, event, latest])
 }
 
 /**
@@ -37,12 +35,11 @@ export function useListener<Events, Name extends keyof Events>(
  * const count = useValue(room, 'unapproved', ({ unapproved }) => unapproved.length)
  */
 export function useValue<Events, Source, Value>(
-  source: Pending<Source & { readonly on: On<Events> }>,
+  source: (Source & { readonly on: On<Events> }) | undefined,
   event: NoInfer<keyof Events & string>,
   select: (source: Source) => Value,
 ): Value | undefined {
-  const [emitter] = useResolved(source)
-  return useSelected(emitter, {
+  return useSelected(source, {
     // `onChange` ignores its arguments, so it fits every event, which TypeScript cannot tell.
     watch: (source, onChange) => [source.on(event, onChange as never)],
     watchKey: event,

@@ -1,4 +1,4 @@
-// `useGame`, which imports the code for documents when it is first used.
+// The hook for games.
 //
 // Unlike other hooks, it closes nothing when its component unmounts. The tab may be the room's
 // host, and must then go on running the others' moves. So a room has one game, until it closes.
@@ -6,11 +6,9 @@
 import { useEffect } from 'react'
 import { type DeclaredPresence, type Fields, logToConsole, type Room } from '../core/index.ts'
 import type { Game, GameMove, GameOptions, GamePublishOptions } from '../documents/index.ts'
-import type { HandleKind } from './handle-kind.ts'
-import type { HandleStatus, Pending } from './types.ts'
 import { loadDocuments } from './use-documents.ts'
 import { useValue } from './use-events.ts'
-import { useHandle } from './use-handle.ts'
+import { useFeatureHandle, waitUntilReady } from './use-handle.ts'
 
 /** The options of `joinGame`, except that the document of `publish` may not be open yet. */
 type UseGameOptions<State, Moves, Presence extends object> = Omit<
@@ -28,17 +26,12 @@ type AnyMoves = Record<string, GameMove<object, Fields>>
 type AnyOptions = GameOptions<object, AnyMoves, Fields>
 type AnyGame = Game<object, AnyMoves, Fields>
 
-interface GameHandle {
-  readonly room: Room<Fields>
-  readonly game: AnyGame
-  close(): Promise<void>
-}
-
 const games = /* @__PURE__ */ new WeakMap<object, Promise<AnyGame>>()
 
 /** Components share the attempt, so none of them may abort it. One that fails is forgotten. */
-async function joinOnce(room: Room<Fields>, { signal: _, ...options }: AnyOptions) {
+async function joinOnce(room: Room<Fields>, options: AnyOptions, signal: AbortSignal) {
   const { joinGame } = await loadDocuments()
+  await waitUntilReady(room, signal)
 
   let joining = games.get(room)
   if (joining === undefined) {
@@ -47,26 +40,18 @@ async function joinOnce(room: Room<Fields>, { signal: _, ...options }: AnyOption
     games.set(room, joining)
   }
 
-  return joining
-}
-
-/** Tells `useHandle` how to join a game, whose status is that of its room. */
-const gameKind: HandleKind<Room<Fields>, 'game', AnyOptions, GameHandle, unknown> = {
-  async open(room, _name, options) {
-    return { room, game: await joinOnce(room, options), close: async () => {} }
-  },
-  watch: ({ room }, onChange) => [room.on('state', onChange)],
-  read: ({ room }) => ({ state: room.state, error: room.error }),
+  return { game: await joining, close: async () => {} }
 }
 
 /**
- * Joins the room's game, and re-renders when its `state` or `seats` change. The game lasts until
+ * Joins the room's game, and re-renders when its `state` or `seats` change. It is undefined until
+ * it is up to date, and a refusal is thrown. The game lasts until
  * the room closes, and keeps the options that it was first joined with, except that `publish`
  * follows its `document` and `name`. While that document is undefined, the game runs, and it
  * publishes once the document is there. See `joinGame`.
  *
  * @example
- * const [game] = useGame(room, {
+ * const game = useGame(room, {
  *   initial: () => ({ total: 0 }),
  *   moves: { add: (state, amount: number) => (state.total += amount) },
  * })
@@ -77,33 +62,35 @@ export function useGame<
   Moves extends Record<string, GameMove<State, Presence>>,
   Presence extends object = DeclaredPresence,
 >(
-  room: Pending<Room<Presence>>,
+  room: Room<Presence> | undefined,
   options: UseGameOptions<State, Moves, Presence>,
-): [Game<State, Moves, Presence> | undefined, HandleStatus]
+): Game<State, Moves, Presence> | undefined
 export function useGame(
-  room: Pending<Room<Fields>>,
+  room: Room<Fields> | undefined,
   { publish, ...rules }: UseGameOptions<object, AnyMoves, Fields>,
-): [unknown, HandleStatus] {
+): unknown {
   const target = publish?.document && { ...publish, document: publish.document }
   const options = target ? { ...rules, publish: target } : rules
-  const [handle, status] = useHandle(gameKind, room, 'game', options)
+  const game = useFeatureHandle(
+    room && { parent: room, key: 'game', open: (signal) => joinOnce(room, options, signal) },
+  )?.game
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `target` and its `select` are new in each render
   useEffect(() => {
-    if (target === undefined || handle === undefined || handle.room.state === 'closed') {
+    if (target === undefined || game === undefined || room?.state === 'closed') {
       return
     }
 
     try {
-      handle.game.setPublish(target)
+      game.setPublish(target)
     } catch (error) {
       // Like other failures to publish, this must not end the game.
       logToConsole(error)
     }
-  }, [handle, target?.document, target?.name])
+  }, [game, target?.document, target?.name])
 
   // Selecting these is what makes the component re-render when they change.
-  useValue(handle?.game, 'change', ({ state, seats }) => [state, seats])
+  useValue(game, 'change', ({ state, seats }) => [state, seats])
 
-  return [handle?.game, status]
+  return game
 }

@@ -1,114 +1,112 @@
-// Keeps a handle, such as a room or a document, open while a component is mounted.
+// Connects a component to a cached handle (cached-handle.ts), and suspends it if need be.
 //
-// Each component opens its own handle, and the client shares the state behind handles of the same
-// name. Opening happens in an effect, so it never happens on a server. A temporary failure is
-// retried for as long as the component is mounted, and every failure becomes state.
+// A feature's code is downloaded when one of its hooks is first used. So a page gets only the
+// features that it needs, also from a bundler that keeps all exports of a 'use client' module.
 
-import { useCallback, useEffect, useMemo, useState } from 'react'
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { CallOptions, Handle } from '../core/index.ts'
-import type { HandleKind } from './handle-kind.ts'
-import { HandleOwner, type OpenState, STARTING } from './handle-owner.ts'
-import { type HandleRequest, useHandleRequest } from './handle-request.ts'
-import type { HandleStatus, HookError, Pending } from './types.ts'
-import { useReadmission } from './use-readmission.ts'
-import { useSelected } from './values.ts'
+import * as React from 'react'
+import { logToConsole, whenReady } from '../core/index.ts'
+import { isOnDevice, keepTrying } from '../core/internals.ts'
+import {
+  type CachedHandle,
+  type HandleRequest,
+  type Opened,
+  reserveHandle,
+} from './cached-handle.ts'
+import { neverChanges } from './values.ts'
 
-interface StatusWithAttempt<Opened> extends HandleStatus {
-  /** The pending promise of `kind.open`. It is only set if the kind has `reportsAttempts`. */
-  readonly currentAttempt?: Promise<Opened>
+const { useEffect, useReducer, useRef, useSyncExternalStore } = React
+
+/** Keeps the handle open while the component is mounted, and re-renders when its state changes. */
+export function useCachedHandle<Value extends Opened>(
+  request: HandleRequest<Value> | undefined,
+): CachedHandle<Value> | undefined {
+  const held = useRef<CachedHandle<Value>>(undefined)
+  const [, renderAgain] = useReducer((count: number) => count + 1, 0)
+
+  const heldRequest = held.current?.request
+  const isHeld = heldRequest?.parent === request?.parent && heldRequest?.key === request?.key
+  const cached = isHeld ? held.current : request && reserveHandle(request)
+
+  useEffect(() => {
+    // The handle is gone if the commit came late, or if `<Activity>` has hidden the component.
+    const mustClaim = cached?.request.isExclusive && cached !== held.current
+    const isLost = cached?.isReleased || (mustClaim && !cached.claim())
+    held.current = isLost ? undefined : cached
+
+    return isLost ? renderAgain() : cached?.hold()
+  }, [cached])
+
+  // An earlier handle keeps its last request, so a closing client never gets the next user's token.
+  useEffect(() => {
+    if (held.current !== undefined && request !== undefined) {
+      held.current.request = request
+    }
+  })
+
+  const getVersion = () => cached?.version
+  useSyncExternalStore(cached?.subscribe ?? neverChanges, getVersion, getVersion)
+
+  return cached
 }
 
-/** The codes of the errors with which a client closes its handles. */
-const CLIENT_END_CODES: WaypostError['code'][] = ['closed', 'signed-out', 'identity-conflict']
+interface FeatureRequest<Value extends Opened> extends HandleRequest<Value> {
+  /** Downloads the feature's code, and opens the handle. A temporary failure repeats the call. */
+  open(signal: AbortSignal): Promise<Value>
+}
 
 /**
- * Opens a handle on its parent, such as a room on a client, and returns it with its status. Nothing
- * is opened while the parent or the name is missing.
- *
- * `kind` says how to open this type of handle, and how to read and watch its `Details`, the fields
- * that it adds to the status.
+ * Returns a feature's handle, or undefined until that exists, and always on a server. If `suspends`
+ * is true, it suspends instead, until the handle is also ready.
  */
-export function useHandle<
-  Parent,
-  Name,
-  Options extends CallOptions,
-  Opened extends Pick<Handle, 'close'>,
-  Details,
->(
-  kind: HandleKind<Parent, Name, Options, Opened, Details>,
-  parent: Pending<Parent>,
-  name: Name | null | undefined,
-  options?: Options,
-): [Opened | undefined, StatusWithAttempt<Opened> & Partial<Details>] {
-  const [retryCount, setRetryCount] = useState(0)
-  const retry = useCallback(() => setRetryCount((count) => count + 1), [])
-  const request = useHandleRequest<Parent, Name, Options>(parent, name, options, retryCount)
-  const { phase, handle, error, currentAttempt } = useOpenState(kind, request)
-  const details = useSelected(handle, { watch: kind.watch, select: kind.read })
+export function useFeatureHandle<Value extends Opened>(
+  request: FeatureRequest<Value> | undefined,
+  suspends = false,
+): Value | undefined {
+  const open = (signal: AbortSignal) =>
+    keepTrying(() => (request as FeatureRequest<Value>).open(signal), signal, logToConsole)
+  const cached = useCachedHandle(request && isOnDevice() ? { ...request, open } : undefined)
 
-  // A kind can name one error code after which the closed handle is replaced with a new one.
-  const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
-  useEffect(() => {
-    if (mustReopen) {
-      retry()
-    }
-  }, [mustReopen, retry])
-
-  const stateUntilOpen = phase === 'failed' ? 'closed' : 'connecting'
-  const status = useMemo(() => {
-    const attempt = currentAttempt && { currentAttempt }
-
-    // Once the handle is open, `details` overrides `state` and `error` with the handle's own.
-    const fields = { state: stateUntilOpen, error, ...attempt, ...details, retry }
-    return fields as StatusWithAttempt<Opened> & Partial<Details>
-  }, [stateUntilOpen, error, currentAttempt, details, retry])
-
-  useReadmission(kind, request, status)
-
-  if (status.state !== 'closed') {
-    return [handle, status]
+  if (suspends && !isOnDevice()) {
+    leaveToBrowser()
   }
 
-  const isStillReadable = kind.isReadableWhenClosed && isHandlesOwnError(status.error)
-  return [isStillReadable ? handle : undefined, status]
+  if (cached === undefined) {
+    return undefined
+  }
+
+  if (suspends && !cached.isReady) {
+    throw cached.isClosed ? cached.takeError() : cached.whenChanged()
+  }
+
+  // Without a handle, nothing can carry the error, unless it is that of the parent.
+  if (cached.handle === undefined && cached.isClosed && !cached.isParentClosed) {
+    throw cached.takeError()
+  }
+
+  return cached.handle
 }
 
-/** Opens the request's handle, and closes it when the request changes or the component unmounts. */
-function useOpenState<
-  Parent,
-  Name,
-  Options extends CallOptions,
-  Opened extends Pick<Handle, 'close'>,
->(
-  kind: HandleKind<Parent, Name, Options, Opened, unknown>,
-  request: HandleRequest<Parent, Name, Options> | undefined,
-): OpenState<Opened> {
-  const [latest, setLatest] = useState<{ request: object; state: OpenState<Opened> }>()
-
-  useEffect(() => {
-    if (request === undefined) {
-      return
-    }
-
-    const owner = new HandleOwner(kind, request, (state) => setLatest({ request, state }))
-    return () => {
-      owner.dispose()
-
-      // React can run this effect again for the same request, which must not show the closed
-      // handle.
-      setLatest(undefined)
-    }
-  }, [kind, request])
-
-  // Until the effect has run, `latest` may still belong to the previous request.
-  return latest !== undefined && latest.request === request ? latest.state : STARTING
+/** Waits for a client or a room for as long as it takes, unlike the calls that need one. */
+export function waitUntilReady(handle: object, signal: AbortSignal): Promise<void> {
+  return whenReady(handle, 'a hook', { timeoutMs: Infinity, signal })
 }
 
-/**
- * True if this error has closed only the handle. False if there is no error, or the whole client
- * has ended. We cannot ask the client, because it reports its end only after closing its handles.
- */
-function isHandlesOwnError(error: HookError | undefined): boolean {
-  return error?.code !== undefined && !CLIENT_END_CODES.includes(error.code)
+/** Marks the value of react-dom's `browser()`, and the error that `use()` then throws on a server. */
+const RECOVERABLE = Symbol.for('react.recoverable')
+
+/** Makes a server render the nearest Suspense fallback, and the browser the content. */
+function leaveToBrowser(): never {
+  const reason = 'A Waypost document opens only in the browser. Render it inside <Suspense>.'
+
+  // This is `use(browser(reason))`. We cannot import react-dom, which React Native does not have.
+  try {
+    React.use({ $$typeof: RECOVERABLE, _reason: reason } as never)
+  } catch (error) {
+    if (RECOVERABLE in (error as object)) {
+      throw error
+    }
+  }
+
+  // Before React 19.3, any error has that effect, but is logged. The digest stops that in Next.js.
+  throw Object.assign(new Error(reason), { digest: 'BAILOUT_TO_CLIENT_SIDE_RENDERING' })
 }

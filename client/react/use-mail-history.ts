@@ -1,40 +1,34 @@
-// `useMailHistory`, which imports the code for documents when it is first used.
+// The hooks for a mail channel's history.
 //
 // The messages have the type that the application has declared for the channel `Name`, or else the
 // type `Content`. `DeclaredMessage` chooses between the two.
 
-import type { ChannelName, DeclaredMessage, NameArgument, Waypost } from '../core/index.ts'
-import type { MailHistory, MailHistoryOptions, SchemaInput } from '../documents/index.ts'
-import type { HandleKind } from './handle-kind.ts'
-import type { HandleStatus, Pending } from './types.ts'
-import { loadDocuments } from './use-documents.ts'
-import { useHandle } from './use-handle.ts'
-
-/** The fields of a history that the hook returns beside its status. */
-type HistoryDetails = Pick<MailHistory, 'messages' | 'unread'>
-
-/** Tells `useHandle` how to open a history, when to render again, and what its status is. */
-const historyKind: HandleKind<
-  Waypost,
-  string,
-  MailHistoryOptions<unknown>,
+import { useEffect } from 'react'
+import {
+  type ChannelName,
+  type DeclaredMessage,
+  loadCode,
+  type NameArgument,
+} from '../core/index.ts'
+import type {
+  HistoryMessage,
   MailHistory,
-  HistoryDetails
-> = {
-  async open(waypost, name, options) {
-    const { openMailHistory } = await loadDocuments()
-    return openMailHistory<unknown>(waypost, name, options)
-  },
-  watch: (history, onChange) => [history.on('change', onChange)],
-  read: ({ state, error, messages, unread }) => ({ state, error, messages, unread }),
-}
+  MailHistoryOptions,
+  SchemaInput,
+} from '../documents/index.ts'
+import { useClient } from './provider.ts'
+import { loadDocuments } from './use-documents.ts'
+import { useValue } from './use-events.ts'
+import { useFeatureHandle, waitUntilReady } from './use-handle.ts'
+import { useSelected } from './values.ts'
 
 /**
- * Opens a mail channel with its history while the component is mounted, and re-renders when a
- * message is added or changes its state. See `openMailHistory`, and `useConversation`.
+ * Switches mail on, and opens a channel with its history while the component is mounted. It is
+ * undefined until it is open, and a refusal is thrown. The component re-renders when a message is
+ * added or changes its state. See `openMailHistory`, and `useConversation`.
  *
  * @example
- * const [history, { unread }] = useMailHistory<string>(waypost, 'dm')
+ * const history = useMailHistory<string>('dm')
  * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
  */
 export function useMailHistory<
@@ -42,20 +36,69 @@ export function useMailHistory<
   Name extends ChannelName = never,
   Validator = unknown,
 >(
-  waypost: Pending<Waypost>,
   name: NameArgument<Name> | null | undefined,
   options?: MailHistoryOptions<DeclaredMessage<Name, Content>, Validator>,
-): [
-  (
-    | MailHistory<
-        DeclaredMessage<Name, Content>,
-        SchemaInput<Validator, DeclaredMessage<Name, Content>>
-      >
-    | undefined
-  ),
-  HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages' | 'unread'>>,
-] {
-  // `historyKind` serves all channels, so its messages are `unknown`. The cast restores their type.
-  type Result = ReturnType<typeof useMailHistory<Content, Name, Validator>>
-  return useHandle(historyKind, waypost, name, options) as Result
+):
+  | MailHistory<
+      DeclaredMessage<Name, Content>,
+      SchemaInput<Validator, DeclaredMessage<Name, Content>>
+    >
+  | undefined {
+  const waypost = useClient('useMailHistory')
+  const open = async (signal: AbortSignal) => {
+    const [{ openMail }, { openMailHistory }] = await Promise.all([
+      loadCode(() => import('../mail/index.ts')),
+      loadDocuments(),
+    ])
+
+    openMail(waypost)
+    await waitUntilReady(waypost, signal)
+    return openMailHistory<Content, Name, Validator>(waypost, name as NameArgument<Name>, options)
+  }
+
+  const request = { parent: waypost, key: JSON.stringify(['history', name]), waypost, open }
+  const history = useFeatureHandle(name === undefined || name === null ? undefined : request)
+  useValue(history, 'change', ({ state, error, messages }) => [state, error, messages])
+
+  return history
+}
+
+/** This is a constant, so that the hook returns the same object in each render. */
+const NO_MESSAGES: never[] = []
+
+/**
+ * Returns the messages that were exchanged with one user, oldest first. They are marked as read
+ * while the component is mounted and the page is visible. The list is empty while `history` or
+ * `userId` is undefined.
+ *
+ * @example
+ * const history = useMailHistory<string>('dm')
+ * const lines = useConversation(history, 'bob').map(({ content }) => content)
+ */
+export function useConversation<Content>(
+  history: Pick<MailHistory<Content>, 'conversation' | 'markRead' | 'on'> | undefined,
+  userId: string | undefined,
+): readonly HistoryMessage<Content>[] {
+  const messages = useSelected(userId === undefined ? undefined : history, {
+    watch: (source, onChange) => [source.on('change', onChange)],
+    select: (source) => source.conversation(userId),
+  })
+
+  useEffect(() => {
+    if (messages === undefined) {
+      return
+    }
+
+    const markReadIfVisible = () => {
+      if (!globalThis.document?.hidden) {
+        history?.markRead(userId)
+      }
+    }
+
+    markReadIfVisible()
+    globalThis.document?.addEventListener('visibilitychange', markReadIfVisible)
+    return () => globalThis.document?.removeEventListener('visibilitychange', markReadIfVisible)
+  }, [history, userId, messages])
+
+  return messages ?? NO_MESSAGES
 }

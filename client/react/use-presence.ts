@@ -1,9 +1,9 @@
-// The hooks that show who is in a room or a document. Each participant has a *presence*: a small
+// The hooks that show who is in a room or a private document. Each participant has a *presence*: a small
 // object, such as a name and a cursor position, that all others see.
 
-import { useCallback, useEffect, useMemo, useRef } from 'react'
+import { useCallback, useMemo } from 'react'
 import type { Contact, Peer, PresenceScope, RoomPeer, RoomSelf } from '../index.ts'
-import { useSelected } from './values.ts'
+import { useSelected, watchState } from './values.ts'
 
 // These are constants, so that a hook returns the same object in each render.
 const NO_PEERS: never[] = []
@@ -14,8 +14,8 @@ function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, onChange: () => void
 }
 
 /**
- * Returns your own presence in a room or a document, and a function that merges changes into it.
- * Changes made before it is open are sent afterwards.
+ * Returns your own presence in a room or a private document, and a function that merges changes into it.
+ * That function does nothing once the room or document has closed.
  *
  * @example
  * const [presence, updatePresence] = usePresence(room)
@@ -23,27 +23,14 @@ function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, onChange: () => void
 export function usePresence<Presence extends object>(
   scope: PresenceScope<Presence> | undefined,
 ): [Partial<Presence>, (changes: Partial<Presence>) => void] {
-  const earlyChanges = useRef<Partial<Presence>>(undefined)
   const update = useCallback(
     (changes: Partial<Presence>) => {
-      if (scope !== undefined && scope.state !== 'closed') {
-        scope.updatePresence(changes)
-      } else {
-        earlyChanges.current = { ...earlyChanges.current, ...changes }
+      if (scope?.state !== 'closed') {
+        scope?.updatePresence(changes)
       }
     },
     [scope],
   )
-
-  // `update` changes with the scope, so this sends the early changes once the scope is open.
-  useEffect(() => {
-    const changes = earlyChanges.current
-    earlyChanges.current = undefined
-
-    if (changes !== undefined) {
-      update(changes)
-    }
-  }, [update])
 
   const presence = useSelected(scope, {
     watch: watchOwnPresence,
@@ -54,7 +41,7 @@ export function usePresence<Presence extends object>(
 
 /**
  * Returns the `self` of a room or a document, and re-renders when it changes. It is
- * undefined until that is open.
+ * undefined until you have joined.
  *
  * @example
  * const self = useSelf(room)
@@ -66,7 +53,7 @@ export function useSelf<Self extends RoomSelf<object>>(
   // A room's `self` also changes with its state, and gets new claims by reconnecting.
   const watch = (scope: Pick<PresenceScope, 'on'>, onChange: () => void) => [
     ...watchOwnPresence(scope, onChange),
-    scope.on('state', onChange),
+    watchState(scope, onChange),
   ]
 
   return useSelected(scope, { watch, select: ({ self }) => self })
@@ -77,10 +64,10 @@ interface ScopeWith<Member> extends Pick<PresenceScope<object>, 'on' | 'self'> {
   readonly peers: readonly Member[]
 }
 
-const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
+const PEER_EVENTS = ['join', 'leave', 'update'] as const
 
 /**
- * Returns everyone else in a room or a document. With `select`, returns the selected value for each
+ * Returns everyone else in a room or a private document. With `select`, returns the selected value for each
  * peer, and the component re-renders only when one of these values changes.
  *
  * @example
@@ -90,8 +77,10 @@ export function usePeers<Member extends Peer<object> = RoomPeer, Selected = Memb
   scope: ScopeWith<Member> | undefined,
   select?: (peer: Member) => Selected,
 ): Selected[] {
-  const watch = (scope: ScopeWith<Member>, onChange: () => void) =>
-    PEER_EVENTS.map((event) => scope.on(event, onChange))
+  const watch = (scope: ScopeWith<Member>, onChange: () => void) => [
+    ...PEER_EVENTS.map((event) => scope.on(event, onChange)),
+    watchState(scope, onChange),
+  ]
   const read = ({ peers }: ScopeWith<Member>) =>
     peers.map((peer) => (select ? select(peer) : (peer as Member & Selected)))
 
@@ -103,7 +92,7 @@ function personId({ userId, id }: Contact): string {
 }
 
 /**
- * Returns the other people in a room or a document, by user id, or by peer id for a guest. Whereas
+ * Returns the other people in a room or a private document, by user id, or by peer id for a guest. Whereas
  * `usePeers` lists every tab, this has one tab of each person, and prefers one that is connected.
  * Your own other tabs are left out.
  *

@@ -1,8 +1,8 @@
 // `useStatus`, which renders a component again when the client's status changes.
 
 import type { Status, Waypost } from '../index.ts'
-import type { HookError, Pending } from './types.ts'
-import { useResolved, useSelected } from './values.ts'
+import { useClient } from './provider.ts'
+import { useSelected } from './values.ts'
 
 /**
  * Measurements, such as round-trip times and the number of unsent messages, change without an
@@ -16,24 +16,19 @@ function watchStatus(client: Waypost, onChange: () => void) {
 }
 
 /**
- * Returns the client's status, or the part of it that `select` returns. `error` is set if
- * `connect()` has failed.
+ * Returns the client's status, or the part of it that `select` returns.
  *
  * @example
- * const [isOnline] = useStatus(waypost, (status) => status.online)
+ * const isOnline = useStatus((status) => status.online)
  */
 export function useStatus<Selected = Omit<Status, 'report'>>(
-  waypost: Pending<Waypost>,
   select?: (status: Status) => Selected,
-): [Selected | undefined, { readonly error: HookError | undefined }] {
-  const [client, error] = useResolved(waypost)
+): Selected {
   const withoutReport = ({ report: _, ...status }: Status) => status as Selected
   const read = select ?? withoutReport
 
-  const status = useSelected(client, {
+  return useSelected(useClient('useStatus'), {
     watch: watchStatus,
     select: (source) => read(source.status()),
-  })
-
-  return [status, { error }]
+  }) as Selected
 }

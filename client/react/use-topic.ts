@@ -1,33 +1,34 @@
-// `useTopic`, which imports the code for topics when it is first used.
+// The hook for topics.
 
-import { loadCode, type Waypost } from '../core/index.ts'
+import { loadCode } from '../core/index.ts'
 import type { Topic, TopicOptions } from '../topics/index.ts'
-import type { HandleKind } from './handle-kind.ts'
-import type { HandleStatus, Pending } from './types.ts'
-import { useHandle } from './use-handle.ts'
-
-/** Tells `useHandle` how to open a topic, when to render again, and what its status is. */
-const topicKind: HandleKind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {
-  async open(waypost, name, options) {
-    const { openTopic } = await loadCode(() => import('../topics/index.ts'))
-    return openTopic(waypost, name, options)
-  },
-  watch: (topic, onChange) => [topic.on('state', onChange), topic.on('size', onChange)],
-  read: ({ state, error, size }) => ({ state, error, size }),
-}
+import { useClient } from './provider.ts'
+import { useValue } from './use-events.ts'
+import { useFeatureHandle } from './use-handle.ts'
 
 /**
- * Subscribes to a topic while the component is mounted. Use `useListener` to receive its messages.
+ * Subscribes to a topic while the component is mounted, and re-renders when its `state`, `error` or
+ * `size` changes. It is undefined while the code for topics downloads, and while the name is missing.
  *
  * @example
  * const [headline, setHeadline] = useState('')
- * const [news, { size }] = useTopic<string>(waypost, 'news')
+ * const news = useTopic<string>('news')
  * useListener(news, 'message', setHeadline)
  */
 export function useTopic<Message = unknown>(
-  waypost: Pending<Waypost>,
   name: string | null | undefined,
   options?: TopicOptions<Message>,
-): [Topic<Message> | undefined, HandleStatus & Partial<Pick<Topic, 'size'>>] {
-  return useHandle(topicKind, waypost, name, options) as ReturnType<typeof useTopic<Message>>
+): Topic<Message> | undefined {
+  const waypost = useClient('useTopic')
+  const open = async () => {
+    const { openTopic } = await loadCode(() => import('../topics/index.ts'))
+    return openTopic(waypost, name as string, options)
+  }
+
+  const key = JSON.stringify(['topic', name, options?.password])
+  const request = { parent: waypost, key, waypost, open }
+  const topic = useFeatureHandle(name === undefined || name === null ? undefined : request)
+  useValue(topic, 'size', ({ size }) => size)
+
+  return topic
 }

@@ -15,7 +15,7 @@ import {
  * that stays on the page.
  *
  * @example
- * const [transfers, sendFile] = useTransfers(room?.channel('files'))
+ * const [transfers, sendFile] = useTransfers(room.channel('files'))
  * return transfers.map(({ key, name, start }) => (
  *   <button key={key} onClick={start}>Accept {name}</button>
  * ))

@@ -2,59 +2,26 @@
 // them. Each hook selects plain data from its source instead, and keeps the previous result for as
 // long as the new one has the same content.
 
-import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from 'react'
-import type { HookError, Pending } from './types.ts'
+import { useEffect, useMemo, useRef, useSyncExternalStore } from 'react'
+import { getOpenHandle } from '../core/internals.ts'
 
 /** Calls `onChange` whenever the source may have changed. Returns functions that unsubscribe. */
-export type Watch<Source> = (source: Source, onChange: () => void) => readonly (() => void)[]
+type Watch<Source> = (source: Source, onChange: () => void) => readonly (() => void)[]
 
-interface Settled<Value> {
-  readonly promise: Promise<Value>
-  readonly value?: Value
-  readonly error?: HookError
-}
+/** Subscribes to a store that has nothing to report. */
+export const neverChanges = () => () => {}
 
 /**
- * Returns the value of a promise, or its error. A promise is only awaited in an effect, which never
- * runs on a server.
+ * Calls `onChange` soon, and after each change of a handle's state. Returns a function that stops.
+ *
+ * We cannot tell whether a component shows `error`. So unlike a listener, this lets the handle log
+ * it. The call comes in a microtask, because a render can close a room, and must not cause updates.
  */
-export function useResolved<Value>(
-  pending: Pending<Value>,
-): [Value | undefined, HookError | undefined] {
-  const [result, setResult] = useState<Settled<Value>>()
-
-  useEffect(() => {
-    if (!isPromise(pending)) {
-      return
-    }
-
-    let isCurrent = true
-    const settle = (outcome: Omit<Settled<Value>, 'promise'>) => {
-      if (isCurrent) {
-        setResult({ promise: pending, ...outcome })
-      }
-    }
-
-    pending.then(
-      (value) => settle({ value }),
-      (error) => settle({ error }),
-    )
-
-    return () => {
-      isCurrent = false
-    }
-  }, [pending])
-
-  if (!isPromise(pending)) {
-    return [pending, undefined]
-  }
-
-  // A result that belongs to an earlier promise is not shown.
-  return result?.promise === pending ? [result.value, result.error] : [undefined, undefined]
+export function watchState(handle: object, onChange: () => void): () => void {
+  const stopping = new AbortController()
+  getOpenHandle(handle, 'a hook').follow(stopping.signal, () => queueMicrotask(onChange))
+  return () => stopping.abort()
 }
-
-const isPromise = <Value>(value: Pending<Value>): value is Promise<Value> =>
-  typeof (value as Partial<Promise<Value>> | undefined)?.then === 'function'
 
 interface Selection<Source, Value> {
   /** May be a new function in each render, which does not subscribe again. */
@@ -127,7 +94,7 @@ function createStore<Source, Value>(source: Source | undefined, watch: Watch<Sou
 }
 
 /** Compares arrays, plain objects and dates by their content, and everything else by identity. */
-function isEqual(one: unknown, other: unknown): boolean {
+export function isEqual(one: unknown, other: unknown): boolean {
   if (Object.is(one, other)) {
     return true
   }

@@ -13,6 +13,11 @@ export function isServer(): boolean {
   return typeof document === 'undefined' && process?.versions?.node !== undefined
 }
 
+/** Returns true in a page, a Web Worker and React Native, where a client starts by itself. */
+export function isOnDevice(): boolean {
+  return typeof location !== 'undefined' || globalThis.navigator?.product === 'ReactNative'
+}
+
 /** Opens a channel to the other tabs. Returns undefined in a Durable Object, which has none. */
 export function openTabChannel(name: string): BroadcastChannel | undefined {
   return typeof BroadcastChannel === 'undefined' ? undefined : new BroadcastChannel(name)

@@ -120,7 +120,7 @@ export const imports: Rule = (sources) =>
           return []
         }
 
-        if (source.path.startsWith('client/react/') && specifier === 'react') {
+        if (/^client\/react(\/|\.ts$)/.test(source.path) && specifier === 'react') {
           return []
         }
 
