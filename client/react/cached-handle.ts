@@ -71,11 +71,11 @@ export function reserveHandle<Value extends Opened>(
   return cached
 }
 
-/** Opens the handle again if it has closed, and otherwise those that have closed on it. */
-export function retryClosed(handle: object): void {
+/** Opens the handle again if it has closed or is broken, and otherwise what has closed on it. */
+export function retryClosed(handle: object, isBroken = false): void {
   const cached = cachedByHandle.get(handle)
-  if (cached?.isClosed) {
-    return cached.reopen()
+  if (cached?.isClosed || isBroken) {
+    return cached?.reopen()
   }
 
   for (const child of [...getCache(cached?.handle ?? handle)]) {

@@ -222,5 +222,7 @@ export function useWaypost(): Waypost {
  */
 export function useRetry(): () => void {
   const waypost = useClient('useRetry')
-  return useCallback(() => retryClosed(waypost), [waypost])
+
+  // A client with the option `token` stays open when its login has ended.
+  return useCallback(() => retryClosed(waypost, waypost.status().error !== undefined), [waypost])
 }

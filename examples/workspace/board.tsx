@@ -1,7 +1,6 @@
 // The team's board. Its cards are in the room's document, which everyone who may enter the room can
 // edit, and so can the bot in functions.ts. A card's photo is an attachment of that document.
 import { useState } from 'react'
-import type { LoggedInWaypost, Waypost } from 'waypost'
 import type { SharedDocument } from 'waypost/documents'
 import { useContent } from 'waypost/react'
 import { Avatar, Heading, Icon, Problem, post, useAction } from './components.tsx'
@@ -16,21 +15,21 @@ const COLUMNS = [
 
 interface Props {
   /** Undefined while the client starts. */
-  waypost: LoggedInWaypost | undefined
+  me: string | undefined
   /** The room's document. */
   team: SharedDocument
 }
 
-export function Board({ waypost, team }: Props) {
+export function Board({ team, me }: Props) {
   const stored = team.doc.getMap<Card>('cards')
   const cards =
-    useContent(team, () => [...stored.values()].sort((a, b) => a.createdAt - b.createdAt)) ?? []
+    useContent(team, () => [...stored.values()].sort((a, b) => a.createdAt - b.createdAt))
 
   // A moved card is a new element, so we give the keyboard's focus back to it.
   const [movedId, setMovedId] = useState<string>()
 
   const add = async (text: string, file?: File) => {
-    if (waypost !== undefined) {
+    if (me !== undefined) {
       const photo = file && (await team.attach(file))
       const id = crypto.randomUUID()
       stored.set(id, {
@@ -38,7 +37,7 @@ export function Board({ waypost, team }: Props) {
         text,
         photo,
         column: 'todo',
-        from: waypost.userId,
+        from: me,
         createdAt: Date.now(),
       })
     }
@@ -64,7 +63,7 @@ export function Board({ waypost, team }: Props) {
       <Composer
         label="New card"
         submitLabel="Add card"
-        disabled={waypost === undefined}
+        disabled={me === undefined}
         takesPhotos
         onSend={add}
       />
@@ -79,7 +78,6 @@ export function Board({ waypost, team }: Props) {
                 .map((card) => (
                   <CardView
                     key={card.id}
-                    waypost={waypost}
                     card={card}
                     action={action}
                     wasMoved={card.id === movedId}
@@ -119,7 +117,6 @@ function BoardHeading({ team }: { team: SharedDocument }) {
 }
 
 interface CardProps {
-  waypost: Waypost | undefined
   card: Card
   /** The label of the button that moves the card to the next column. */
   action: string
@@ -128,10 +125,10 @@ interface CardProps {
   onDelete(): void
 }
 
-function CardView({ waypost, card, action, wasMoved, onMove, onDelete }: CardProps) {
+function CardView({ card, action, wasMoved, onMove, onDelete }: CardProps) {
   return (
     <li className="card stack" data-anchor={card.id}>
-      {card.photo && <Photo waypost={waypost} photo={card.photo} />}
+      {card.photo && <Photo photo={card.photo} />}
       {card.text && <p>{card.text}</p>}
       <div className="row">
         <Avatar userId={card.from} />

@@ -1,7 +1,7 @@
 // The team chat. Its history is in the room's document, so people who come late see it, and
 // messages written offline are sent later. Everyone in the team can edit that document, so the
 // names in it are not verified. Those of direct messages are.
-import type { Room, Waypost } from 'waypost'
+import type { Room } from 'waypost'
 import type { SharedDocument } from 'waypost/documents'
 import { useContent, usePeers, usePresence } from 'waypost/react'
 import { Heading } from './components.tsx'
@@ -11,14 +11,13 @@ import { person } from './team.ts'
 const MESSAGES_MAX = 500
 
 interface Props {
-  waypost: Waypost
-  room: Room | undefined
+  room: Room
   /** The room's document. */
   team: SharedDocument
   me: string
 }
 
-export function Chat({ waypost, room, team, me }: Props) {
+export function Chat({ room, team, me }: Props) {
   // Messages that were written offline, or before the history arrived, can be anywhere in the
   // array. So we sort them by time.
   const stored = team.doc.getArray<Message>('messages')
@@ -43,9 +42,8 @@ export function Chat({ waypost, room, team, me }: Props) {
         Everyone in the team can read the last {MESSAGES_MAX} messages.
       </Heading>
       <Messages
-        waypost={waypost}
         messages={messages}
-        empty={team.state === 'connected' ? 'No messages yet. Say hello.' : 'Loading…'}
+        empty="No messages yet. Say hello."
         isShared
       />
       <small className="typing">{typist && `${person(typist).name} is typing…`}</small>

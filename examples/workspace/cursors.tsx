@@ -7,7 +7,7 @@ import type { Room } from 'waypost'
 import { usePeers, usePresence } from 'waypost/react'
 import { person } from './team.ts'
 
-export function Cursors({ room }: { room: Room | undefined }) {
+export function Cursors({ room }: { room: Room }) {
   const [, updatePresence] = usePresence(room)
 
   useEffect(() => {

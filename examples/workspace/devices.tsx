@@ -1,16 +1,15 @@
 // The user's devices, and what to do when one of them is lost or stolen.
-import type { Waypost } from 'waypost'
-import { useDevices } from 'waypost/react'
+import { useDevices, useWaypost } from 'waypost/react'
 import { type Device, removeDevice, replaceIdentity, signOutEverywhere } from 'waypost/users'
 import { Heading, Icon, Problem, post, timeOf, useAction } from './components.tsx'
 
 interface Props {
-  waypost: Waypost
   onNotice(text: string): void
 }
 
-export function Devices({ waypost, onNotice }: Props) {
-  const [devices, { error, refresh }] = useDevices(waypost)
+export function Devices({ onNotice }: Props) {
+  const waypost = useWaypost()
+  const [devices, { error, refresh }] = useDevices()
   const [remove, removing] = useAction(async ({ id }: Device) => {
     await removeDevice(waypost, id)
     refresh()
@@ -50,12 +49,13 @@ export function Devices({ waypost, onNotice }: Props) {
           </li>
         ))}
       </ul>
-      <Emergency waypost={waypost} onNotice={onNotice} />
+      <Emergency onNotice={onNotice} />
     </>
   )
 }
 
-function Emergency({ waypost, onNotice }: Props) {
+function Emergency({ onNotice }: Props) {
+  const waypost = useWaypost()
   const [signOut, signingOut] = useAction(() => signOutEverywhere(waypost))
 
   const [replace, replacing] = useAction(async () => {

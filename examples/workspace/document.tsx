@@ -5,14 +5,13 @@ import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { useEffect, useRef } from 'react'
-import type { Waypost } from 'waypost'
 import {
   type DocumentMember,
   getAwareness,
   type Role,
-  type SharedDocument,
+  type PrivateDocument,
 } from 'waypost/documents'
-import { useDocument } from 'waypost/react'
+import { usePrivateDocument } from 'waypost/react'
 import { Avatar, Heading, Problem, useAction } from './components.tsx'
 import { person, TEAM } from './team.ts'
 
@@ -20,33 +19,37 @@ const SAVED = { memory: 'Saving…', device: 'Saved on this device', edge: 'Save
 const ROLES = { admin: 'Owner', write: 'Can edit', read: 'Can read' }
 
 export function DocumentView({
-  waypost,
   nameOrUrl,
   title,
   me,
 }: {
-  waypost: Waypost
   nameOrUrl: string
   title: string
   me: string
 }) {
-  const [page, { state, error, role, saved, members = [] }] = useDocument(waypost, nameOrUrl)
+  // Without Suspense, a new document can be written offline, before the edge has confirmed that it
+  // is empty. Text that turns out to exist is merged with ours.
+  const page = usePrivateDocument(nameOrUrl, { suspend: false })
+  if (page === undefined) {
+    return <Heading title={title}>Opening…</Heading>
+  }
+
+  const { state, error, role, saved } = page
   const isClosed = state === 'closed'
+  const isOpening = state === 'loading' && saved === 'edge'
 
   return (
     <>
-      <Heading title={title}>{isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening…'}</Heading>
-      <Problem error={error} />
-      {page && (
-        <div className="document">
-          <TextEditor
-            page={page}
-            me={me}
-            isEditable={!isClosed && role !== undefined && role !== 'read'}
-          />
-          {!isClosed && <Members page={page} members={members} isAdmin={role === 'admin'} />}
-        </div>
-      )}
+      <Heading title={title}>{isClosed ? 'Closed' : isOpening ? 'Opening…' : SAVED[saved]}</Heading>
+      <Problem error={error?.code === 'edge-unreachable' ? undefined : error} />
+      <div className="document">
+        <TextEditor
+          page={page}
+          me={me}
+          isEditable={!isClosed && role !== undefined && role !== 'read'}
+        />
+        {!isClosed && <Members page={page} members={page.members.list()} isAdmin={role === 'admin'} />}
+      </div>
     </>
   )
 }
@@ -56,7 +59,7 @@ function TextEditor({
   me,
   isEditable,
 }: {
-  page: SharedDocument
+  page: PrivateDocument
   me: string
   isEditable: boolean
 }) {
@@ -92,7 +95,7 @@ function Members({
   members,
   isAdmin,
 }: {
-  page: SharedDocument
+  page: PrivateDocument
   members: DocumentMember[]
   isAdmin: boolean
 }) {

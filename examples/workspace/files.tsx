@@ -7,7 +7,7 @@ import { Empty, Heading, Icon, Problem } from './components.tsx'
 import { person } from './team.ts'
 
 interface Props {
-  room: Room | undefined
+  room: Room
   transfers: readonly FileTransfer[]
   sendFile(file: File, options: { to: Contact; offerTimeoutMs: number }): void
 }

@@ -1,14 +1,13 @@
 // A team workspace with logins, a board, chat, private documents, direct messages and files.
 // Start reading here: this file connects, workspace.tsx lays out the page, each view has its own
 // file, and functions.ts is the server.
-import { StrictMode, useState } from 'react'
+import { StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
-import { mail } from 'waypost/mail'
-import { useDocument, useWaypost } from 'waypost/react'
+import { useRetry, useWaypost, WaypostProvider } from 'waypost/react'
 import { signOutEverywhere } from 'waypost/users'
 import { $ } from '../shared/ui.ts'
 import { Avatar, Problem, post, useAction } from './components.tsx'
-import { ROOM, TEAM } from './team.ts'
+import { TEAM } from './team.ts'
 import { Workspace } from './workspace.tsx'
 
 // `npx waypost deploy` writes sw.js, with which the page starts without a network.
@@ -17,47 +16,24 @@ if (import.meta.env.PROD) {
 }
 
 function App() {
-  const [waypost, { state, error, retry, connecting }] = useWaypost('/edge', {
-    auth: '/api/waypost',
-    features: [mail],
-  })
-
-  // With `connecting`, this device's copy of the board shows while the client is still starting.
-  const [team, teamStatus] = useDocument(connecting, { room: ROOM })
-
-  // Replacing the user's keys restarts the client, and the notice about it has to outlast that.
-  const [notice, setNotice] = useState('')
+  const { state, error } = useWaypost()
+  const retry = useRetry()
 
   if (error?.code === 'signed-out') {
-    const onSignedIn = () => {
-      setNotice('')
-      retry()
-    }
-
-    return <SignIn onSignedIn={onSignedIn} />
+    return <SignIn onSignedIn={retry} />
   }
 
-  if (waypost !== undefined || team !== undefined) {
-    return (
-      <Workspace
-        waypost={waypost}
-        team={team}
-        teamStatus={teamStatus}
-        notice={notice}
-        onNotice={setNotice}
-      />
-    )
+  if (state !== 'closed') {
+    return <Workspace />
   }
 
   return (
     <main className="welcome card stack">
-      <h1>{state === 'closed' ? 'This device is disconnected' : 'Connecting…'}</h1>
+      <h1>This device is disconnected</h1>
       <Problem error={error} />
-      {state === 'closed' && (
-        <button type="button" className="primary" onClick={retry}>
-          Connect again
-        </button>
-      )}
+      <button type="button" className="primary" onClick={retry}>
+        Connect again
+      </button>
       {error?.code === 'too-many-devices' && <SignOutEverywhere onDone={retry} />}
     </main>
   )
@@ -108,6 +84,8 @@ function SignIn({ onSignedIn }: { onSignedIn(): void }) {
 
 createRoot($('#root')).render(
   <StrictMode>
-    <App />
+    <WaypostProvider edge="/edge" auth="/api/waypost">
+      <App />
+    </WaypostProvider>
   </StrictMode>,
 )

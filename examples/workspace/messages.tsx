@@ -2,9 +2,9 @@
 //
 // Their history is the same on each of the user's devices. It has no forward secrecy: whoever gets
 // the user's keys can read it, and that includes our server.
-import type { Waypost } from 'waypost'
-import type { HistoryMessage } from 'waypost/documents'
-import { useConversation, useMailHistory } from 'waypost/react'
+import type { Channels } from 'waypost'
+import type { HistoryMessage, MailHistory } from 'waypost/documents'
+import { useConversation } from 'waypost/react'
 import { Heading, Problem, useAction } from './components.tsx'
 import { Composer, Messages } from './posts.tsx'
 import { person } from './team.ts'
@@ -18,22 +18,13 @@ const NOTES: Partial<Record<HistoryMessage['state'], string>> = {
   expired: 'Expired',
 }
 
-export type DirectMessages = ReturnType<typeof useDirectMessages>
-
-export function useDirectMessages(waypost: Waypost | undefined) {
-  const [history, { unread, error }] = useMailHistory(waypost, 'direct-messages')
-  return { history, unread, error }
-}
-
 interface Props {
-  waypost: Waypost
-  messages: DirectMessages
+  history: MailHistory<Channels['direct-messages']> | undefined
   me: string
   userId: string
 }
 
-export function Conversation({ waypost, messages, me, userId }: Props) {
-  const { history } = messages
+export function Conversation({ history, me, userId }: Props) {
   const { name } = person(userId)
 
   // A colleague's client can send anything.
@@ -54,13 +45,12 @@ export function Conversation({ waypost, messages, me, userId }: Props) {
       <Heading title={name}>
         Messages wait up to a week for {name}, even before the first sign-in.
       </Heading>
-      <Verification waypost={waypost} userId={userId} />
+      <Verification userId={userId} />
       <Messages
-        waypost={waypost}
         messages={history && shown}
         empty={`This is the start of your conversation with ${name}.`}
       />
-      <Problem error={error ?? messages.error} />
+      <Problem error={error ?? history?.error} />
       <Composer label={`Message ${name}`} disabled={!history} takesPhotos onSend={send} />
     </>
   )

@@ -1,26 +1,23 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
-import type { HandleState, Room, Waypost } from 'waypost'
-import { useDocuments, usePeople, useStatus, useValue } from 'waypost/react'
+import type { HandleState, Room } from 'waypost'
+import { useDocuments, usePeople, useStatus, useValue, useWaypost } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
-import type { DirectMessages } from './messages.tsx'
 import { person, TEAM } from './team.ts'
 
 type View = 'board' | 'chat' | 'files' | 'devices' | 'document' | 'messages'
 
 interface Props {
-  waypost: Waypost
   me: string
-  room: Room | undefined
-  state: HandleState
+  room: Room
   documents: ReturnType<typeof usePages>
-  unread: DirectMessages['unread']
+  unread: ReadonlyMap<string, number> | undefined
   /** The number of files that wait to be accepted. */
   offers: number
 }
 
-export function Navigation({ waypost, me, room, state, documents, unread, offers }: Props) {
+export function Navigation({ me, room, documents, unread, offers }: Props) {
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
   const news = [...(unread?.values() ?? [])].reduce((sum, count) => sum + count, offers)
@@ -52,7 +49,7 @@ export function Navigation({ waypost, me, room, state, documents, unread, offers
           <Icon name="menu" /> {news > 0 && <span className="badge">{news}</span>}
         </button>
         <b className="brand">Workspace</b>
-        <ConnectionStatus waypost={waypost} state={state} />
+        <ConnectionStatus state={room.state} />
         <People room={room} me={me} />
         <Unapproved room={room} />
       </header>
@@ -66,13 +63,14 @@ export function Navigation({ waypost, me, room, state, documents, unread, offers
         {TEAM.filter(({ id }) => id !== me).map(({ id }) =>
           link(<Teammate room={room} userId={id} />, 'messages', id, unread?.get(id)),
         )}
-        <Account waypost={waypost} me={me} />
+        <Account me={me} />
       </nav>
     </>
   )
 }
 
-function Account({ waypost, me }: { waypost: Waypost; me: string }) {
+function Account({ me }: { me: string }) {
+  const waypost = useWaypost()
   const [signOut, { isPending, error }] = useAction((discardUnsent: boolean) =>
     waypost.signOut({ discardUnsent }),
   )
@@ -96,17 +94,17 @@ function Account({ waypost, me }: { waypost: Waypost; me: string }) {
   )
 }
 
-function ConnectionStatus({ waypost, state }: { waypost: Waypost; state: HandleState }) {
-  const [unsent = 0] = useStatus(waypost, (status) => status.unsent)
+function ConnectionStatus({ state }: { state: HandleState }) {
+  const unsent = useStatus((status) => status.unsent)
   return (
     <span role="status" className={`status ${state}`}>
       {STATUS[state]}
-      {state !== 'connected' && unsent > 0 && ` · ${unsent} unsent`}
+      {state !== 'online' && unsent > 0 && ` · ${unsent} unsent`}
     </span>
   )
 }
 
-function People({ room, me }: { room: Room | undefined; me: string }) {
+function People({ room, me }: { room: Room; me: string }) {
   const userIds = [me, ...usePeople(room).keys()]
   return (
     <div className="people">
@@ -119,14 +117,14 @@ function People({ room, me }: { room: Room | undefined; me: string }) {
 }
 
 /** Somebody whose new key we have not approved is not a peer, but can still read the board. */
-function Unapproved({ room }: { room: Room | undefined }) {
+function Unapproved({ room }: { room: Room }) {
   const names = useValue(room, 'unapproved', ({ unapproved }) =>
     [...new Set(unapproved.map(({ userId = '' }) => person(userId).name))].join(', '),
   )
   return names ? <small role="status">Here with an unapproved key: {names}</small> : null
 }
 
-function Teammate({ room, userId }: { room: Room | undefined; userId: string }) {
+function Teammate({ room, userId }: { room: Room; userId: string }) {
   const isOnline = usePeople(room).get(userId)?.state === 'connected'
 
   return (
@@ -140,8 +138,8 @@ function Teammate({ room, userId }: { room: Room | undefined; userId: string }) 
 /** With this prefix, no title that a user chooses can name one of the app's other documents. */
 const PAGE = 'pages/'
 
-export function usePages(waypost: Waypost | undefined) {
-  const [documents = [], { error }] = useDocuments(waypost)
+export function usePages() {
+  const [documents = [], { error }] = useDocuments()
 
   const pages = documents
     .flatMap(({ name, url, sharedBy }) =>

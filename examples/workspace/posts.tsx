@@ -1,6 +1,5 @@
 // Writing and showing text with photos, for the board, the chat and direct messages.
 import { type FormEvent, useState } from 'react'
-import type { Waypost } from 'waypost'
 import type { Attachment } from 'waypost/attachments'
 import { useAttachment } from 'waypost/react'
 import { Avatar, Empty, Icon, Problem, timeOf, useAction } from './components.tsx'
@@ -16,8 +15,8 @@ export interface Message {
 }
 
 /** Downloads and decrypts a photo. An `Attachment` is only a small reference to it. */
-export function Photo({ waypost, photo }: { waypost: Waypost | undefined; photo: Attachment }) {
-  const [url, status] = useAttachment(waypost, photo)
+export function Photo({ photo }: { photo: Attachment }) {
+  const [url, status] = useAttachment(photo)
   const { progress, isWaitingForEdge, isWaitingForUpload, error, retry } = status
 
   if (error) {
@@ -46,14 +45,13 @@ export function Photo({ waypost, photo }: { waypost: Waypost | undefined; photo:
 }
 
 interface MessagesProps {
-  waypost: Waypost
   messages: readonly Message[] | undefined
   empty: string
   /** Lets everyone's cursor point at the messages. */
   isShared?: boolean
 }
 
-export function Messages({ waypost, messages, empty, isShared }: MessagesProps) {
+export function Messages({ messages, empty, isShared }: MessagesProps) {
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users must be able to scroll the log
     <div className="log" role="log" aria-label="Messages" tabIndex={0}>
@@ -66,7 +64,7 @@ export function Messages({ waypost, messages, empty, isShared }: MessagesProps) 
               <b>{person(from).name}</b>{' '}
               <small>{[timeOf(sentAt), note].filter(Boolean).join(' · ')}</small>
               <p>{text}</p>
-              {photo && <Photo waypost={waypost} photo={photo} />}
+              {photo && <Photo photo={photo} />}
             </div>
           </li>
         ))}

@@ -2,13 +2,14 @@
 // all sending and sharing until the user approves it. This guards against someone who takes over
 // the colleague's login, but not against our own server, which can derive everyone's keys.
 import { useCallback, useEffect, useState } from 'react'
-import type { Waypost, WaypostError } from 'waypost'
-import { useListener } from 'waypost/react'
+import type { WaypostError } from 'waypost'
+import { useListener, useWaypost } from 'waypost/react'
 import { acceptKey, findUser, type User, verifyUser } from 'waypost/users'
 import { Problem, useAction } from './components.tsx'
 import { person } from './team.ts'
 
-export function Verification({ waypost, userId }: { waypost: Waypost; userId: string }) {
+export function Verification({ userId }: { userId: string }) {
+  const waypost = useWaypost()
   const [user, setUser] = useState<User>()
   const [lookupError, setLookupError] = useState<WaypostError>()
 

@@ -1,8 +1,7 @@
-// The page of a user who is signed in. It opens what must stay open in every view: the team's room,
-// direct messages and transfers.
-import type { LoggedInWaypost } from 'waypost'
-import type { SharedDocument } from 'waypost/documents'
-import { type HandleStatus, useRoom, useTransfers } from 'waypost/react'
+// The page of a user who is signed in. It opens what must stay open in every view: the team's room
+// with its document, direct messages and transfers.
+import { useState } from 'react'
+import { useDocument, useMailHistory, useRetry, useRoom, useTransfers, useWaypost } from 'waypost/react'
 import { Board } from './board.tsx'
 import { Chat } from './chat.tsx'
 import { Empty, Problem, useRoute } from './components.tsx'
@@ -10,44 +9,48 @@ import { Cursors } from './cursors.tsx'
 import { Devices } from './devices.tsx'
 import { DocumentView } from './document.tsx'
 import { Files } from './files.tsx'
-import { Conversation, useDirectMessages } from './messages.tsx'
+import { Conversation } from './messages.tsx'
 import { Navigation, usePages } from './navigation.tsx'
 import { ROOM } from './team.ts'
 
 const device = matchMedia('(pointer: coarse)').matches ? 'phone' : 'computer'
 
-interface Props {
-  /** Undefined while the client starts. Only the board can be shown until then. */
-  waypost: LoggedInWaypost | undefined
-  /** The room's document. */
-  team: SharedDocument | undefined
-  teamStatus: HandleStatus
-  notice: string
-  onNotice(text: string): void
-}
-
-export function Workspace({ waypost, team, teamStatus, notice, onNotice }: Props) {
+export function Workspace() {
   const { view, target } = useRoute()
-  const [room, roomStatus] = useRoom(waypost, ROOM, { presence: { device } })
   const isTeamView = view === 'board' || view === 'chat'
 
-  const documents = usePages(waypost)
-  const messages = useDirectMessages(waypost)
-  const [transfers, sendFile] = useTransfers(room?.channel('files'))
+  // The user is unknown while the client starts. This device's copy of the board shows even then.
+  const { userId: me, error: clientError } = useWaypost()
+  const room = useRoom(ROOM, { presence: { device } })
+  const team = useDocument(room, { suspend: false })
+  const hasContent = team !== undefined && team.state !== 'loading'
+
+  const documents = usePages()
+  const history = useMailHistory('direct-messages')
+  const [transfers, sendFile] = useTransfers(room.channel('files'))
   const offers = transfers.filter(({ from, state }) => from && state === 'offered').length
 
-  const failed = [roomStatus, teamStatus].find(({ state }) => state === 'closed')
+  const [notice, setNotice] = useState('')
+  const failed = [room, team].find((handle) => handle?.state === 'closed')
+  const retry = useRetry()
+
+  if (me === undefined && !hasContent) {
+    return (
+      <main className="welcome card stack">
+        <h1>Connecting…</h1>
+        <Problem error={clientError} />
+      </main>
+    )
+  }
 
   return (
     <div className="workspace">
-      {waypost && (
+      {me && (
         <Navigation
-          waypost={waypost}
-          me={waypost.userId}
+          me={me}
           room={room}
-          state={roomStatus.state}
           documents={documents}
-          unread={messages.unread}
+          unread={history?.unread}
           offers={offers}
         />
       )}
@@ -55,44 +58,30 @@ export function Workspace({ waypost, team, teamStatus, notice, onNotice }: Props
         {notice && (
           <p className="notice row wrap" role="status">
             <span className="grow">{notice}</span>
-            <button type="button" onClick={() => onNotice('')}>
+            <button type="button" onClick={() => setNotice('')}>
               OK
             </button>
           </p>
         )}
-        <Problem error={failed?.error ?? (isTeamView ? teamStatus.error : undefined)}>
+        <Problem error={failed?.error ?? (isTeamView ? team?.error : undefined)}>
           {failed && (
-            <button type="button" onClick={failed.retry}>
+            <button type="button" onClick={retry}>
               Try again
             </button>
           )}
         </Problem>
 
-        {isTeamView && !team && !failed && <Empty icon={view}>Loading…</Empty>}
-        {view === 'board' && team && <Board waypost={waypost} team={team} />}
-        {view === 'chat' && waypost && team && (
-          <Chat waypost={waypost} room={room} team={team} me={waypost.userId} />
+        {isTeamView && !hasContent && <Empty icon={view}>Loading…</Empty>}
+        {view === 'board' && hasContent && !failed && <Board team={team} me={me} />}
+        {view === 'chat' && hasContent && !failed && me && <Chat room={room} team={team} me={me} />}
+        {view === 'document' && me && (
+          <DocumentView key={target} nameOrUrl={target} title={documents.titleOf(target)} me={me} />
         )}
-        {view === 'document' && waypost && (
-          <DocumentView
-            key={target}
-            waypost={waypost}
-            nameOrUrl={target}
-            title={documents.titleOf(target)}
-            me={waypost.userId}
-          />
-        )}
-        {view === 'messages' && waypost && (
-          <Conversation
-            key={target}
-            waypost={waypost}
-            messages={messages}
-            me={waypost.userId}
-            userId={target}
-          />
+        {view === 'messages' && me && (
+          <Conversation key={target} history={history} me={me} userId={target} />
         )}
         {view === 'files' && <Files room={room} transfers={transfers} sendFile={sendFile} />}
-        {view === 'devices' && waypost && <Devices waypost={waypost} onNotice={onNotice} />}
+        {view === 'devices' && me && <Devices onNotice={setNotice} />}
       </main>
       <Cursors room={room} />
     </div>

@@ -1,6 +1,15 @@
 // A page with React components, which tests mount in Chromium.
 
-import { Activity, type ActivityProps, createElement as h, StrictMode, useState } from 'react'
+import {
+  Activity,
+  type ActivityProps,
+  Component,
+  createElement as h,
+  type ReactNode,
+  StrictMode,
+  Suspense,
+  useState,
+} from 'react'
 import { createRoot, type Root } from 'react-dom/client'
 import { hostMap } from '../../client/documents/index.ts'
 import {
@@ -12,8 +21,8 @@ import {
   usePeers,
   usePresence,
   useRoom,
+  WaypostProvider,
 } from '../../client/react/index.ts'
-import { connect } from '../support/connect.ts'
 
 interface Cursor {
   readonly name: string
@@ -31,25 +40,31 @@ export interface AppOptions {
 
 let root: Root | undefined
 
+/** Renders in StrictMode, which renders and mounts each component twice. */
+function render(...children: ReactNode[]): void {
+  root ??= createRoot(document.body)
+  root.render(h(StrictMode, null, ...children))
+}
+
+const withClient = (edge: string, ...children: ReactNode[]) =>
+  h(WaypostProvider, { edge }, ...children)
+
+const button = (id: string, text: string, onClick: () => unknown) =>
+  h('button', { id, type: 'button', onClick }, text)
+
 /**
  * A new key replaces the components. Hiding and showing them runs their effects again but keeps
  * their state, as a hot reload does.
  */
 export let rerender: (key: string, mode?: 'visible' | 'hidden') => void
 
-/** Mounts the app in StrictMode, which mounts each component twice. */
 export function mount({ edge, room, name }: AppOptions): void {
-  const waypost = connect(edge)
-
   function Cursors() {
-    const [joined, { state, error }] = useRoom<Cursor>(waypost, room, {
-      presence: { name },
-      timeoutMs: 3_000,
-    })
+    const joined = useRoom<Cursor>(room, { presence: { name } })
     const [presence, update] = usePresence(joined)
     const peers = usePeers(joined)
     const [heard, setHeard] = useState<readonly string[]>([])
-    const chat = joined?.channel<string, string>('chat')
+    const chat = useChannel<string, string, Cursor>(joined, 'chat')
     useListener(chat, 'message', (text, { from }) => {
       setHeard([...heard, `${from.presence.name}: ${text}`])
       return `${name} heard ${text}`
@@ -58,12 +73,12 @@ export function mount({ edge, room, name }: AppOptions): void {
     const ask = async () => {
       const [to] = peers
       if (to !== undefined) {
-        setHeard([...heard, String(await chat?.request('hello', { to }))])
+        setHeard([...heard, String(await chat.request('hello', { to }))])
       }
     }
 
-    if (joined === undefined) {
-      return h('p', { id: 'joining' }, `${state} ${error?.code}`)
+    if (joined.state !== 'online') {
+      return h('p', { id: 'joining' }, `${joined.state} ${joined.error?.code}`)
     }
 
     return h(
@@ -87,36 +102,25 @@ export function mount({ edge, room, name }: AppOptions): void {
 
   function Names() {
     renders.names++
-    const names = usePeers(useRoom<Cursor>(waypost, room)[0], ({ presence }) => ({
+    const names = usePeers(useRoom<Cursor>(room), ({ presence }) => ({
       name: presence.name,
     }))
 
     return h('p', { id: 'names' }, names.map(({ name }) => name).join())
   }
 
-  root = createRoot(document.body)
+  // `Names` opens the room, so `Cursors` has to bring its presence to a room that is open.
   rerender = (key, mode = 'visible') =>
-    root?.render(
-      h(
-        StrictMode,
-        null,
-        h(Activity, { key, mode } as object as ActivityProps, h(Cursors), h(Names)),
-      ),
-    )
+    render(withClient(edge, h(Activity, { key, mode } as object as ActivityProps, h(Names), h(Cursors))))
 
   rerender('first')
 }
 
 /** Mounts a component that joins the room with the password typed into its input field. */
 export function mountWithPassword({ edge, room, name }: AppOptions): void {
-  const waypost = connect(edge)
-
   function Protected() {
     const [password, setPassword] = useState('first')
-    const [joined, { state }] = useRoom<Cursor>(waypost, room, {
-      password,
-      presence: { name },
-    })
+    const joined = useRoom<Cursor>(room, { password, presence: { name } })
     const names = usePeers(joined, (peer) => peer.presence.name)
     const onChange = ({ target }: { readonly target: HTMLInputElement }) =>
       setPassword(target.value)
@@ -125,21 +129,18 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
       'main',
       null,
       h('input', { onChange }),
-      h('p', { id: 'state' }, [state, password, ...names].join()),
+      h('p', { id: 'state' }, [joined.state, password, ...names].join()),
     )
   }
 
-  root = createRoot(document.body)
-  root.render(h(StrictMode, null, h(Protected)))
+  render(withClient(edge, h(Protected)))
 }
 
 /** Mounts a game whose players add to a total. */
 export function mountGame({ edge, room }: AppOptions): void {
-  const waypost = connect(edge)
-
   function Counter() {
-    const [joined] = useRoom(waypost, room, { password: 'secret' })
-    const [game] = useGame(joined, {
+    const joined = useRoom(room, { password: 'secret' })
+    const game = useGame(joined, {
       seats: 2,
       initial: () => ({ total: 0 }),
       moves: { add: (state, amount: number) => (state.total += amount) },
@@ -149,20 +150,19 @@ export function mountGame({ edge, room }: AppOptions): void {
     return h('button', { id: 'add', type: 'button', onClick: () => game?.move('add', 2) }, text)
   }
 
-  createRoot(document.body).render(h(StrictMode, null, h(Counter)))
+  render(withClient(edge, h(Counter)))
 }
 
 /** Mounts a game that publishes in a lobby. Each click makes a move, and opens another lobby. */
 export function mountPublishingGame({ edge, room }: AppOptions): void {
-  const waypost = connect(edge)
   const secret = { password: 'secret' }
 
   function Counter() {
     const [total, setTotal] = useState<number>()
-    const [joined] = useRoom(waypost, room, secret)
-    const lobbyName = total === undefined ? undefined : { room: `${room}-lobby-${total}` }
-    const [lobby] = useDocument(waypost, lobbyName, secret)
-    const [game] = useGame(joined, {
+    const joined = useRoom(room, secret)
+    const lobbyName = total === undefined ? undefined : `${room}-lobby-${total}`
+    const lobby = useDocument(useRoom(lobbyName, secret), { suspend: false })
+    const game = useGame(joined, {
       seats: 1,
       initial: () => ({ total: 0 }),
       moves: { add: (state) => ++state.total },
@@ -175,27 +175,85 @@ export function mountPublishingGame({ edge, room }: AppOptions): void {
     return h('button', { id: 'add', type: 'button', onClick }, text)
   }
 
-  createRoot(document.body).render(h(StrictMode, null, h(Counter)))
+  render(withClient(edge, h(Counter)))
 }
 
 export function unmount(): void {
   root?.unmount()
 }
 
-/** Mounts a component whose room and channel have the name `null` until its button is clicked. */
+/** Mounts a component whose room has the name `null` until its button is clicked. */
 export function mountWithoutName({ edge, room }: AppOptions): void {
-  const waypost = connect(edge)
   function Later() {
     const [name, setName] = useState<string | null>(null)
-    const [, { state }] = useRoom(waypost, name)
-
-    // By the time that this is joined, an invalid name would have failed.
-    const [other] = useRoom(waypost, `${room}-other`)
-    const [channel, { error }] = useChannel(other, name)
-    const text = `${state} ${channel !== undefined} ${error}`
-
-    return other && h('button', { id: 'later', type: 'button', onClick: () => setName(room) }, text)
+    return button('later', `${useRoom(name)?.state}`, () => setName(room))
   }
 
-  createRoot(document.body).render(h(StrictMode, null, h(Later)))
+  render(withClient(edge, h(Later)))
+}
+
+/** Mounts two components that want the same room with different passwords. A click removes one. */
+export function mountRivals({ edge, room }: AppOptions): void {
+  function Rival({ password }: { password: string }) {
+    const { state, error } = useRoom(room, { password })
+    return h('p', { id: password }, `${state} ${error?.message.includes('another password')}`)
+  }
+
+  function Rivals() {
+    const [hasRival, setRival] = useState(true)
+    return [
+      h(Rival, { key: 1, password: 'first' }),
+      hasRival && h(Rival, { key: 2, password: 'second' }),
+      h('div', { key: 3 }, button('remove', 'Remove', () => setRival(false))),
+    ]
+  }
+
+  render(withClient(edge, h(Rivals)))
+}
+
+/** Every error that `Boundary` has caught. Each attempt to open a document has its own. */
+export const caught = new Set<object>()
+
+/** Shows the code of an error. A click mounts the children again. */
+class Boundary extends Component<{ children?: ReactNode }, { code?: string | undefined }> {
+  override state: { code?: string | undefined } = {}
+
+  static getDerivedStateFromError(error: { code: string }) {
+    caught.add(error)
+    return { code: error.code }
+  }
+
+  override render() {
+    const { code } = this.state
+    return code ? button('page', code, () => this.setState({ code: undefined })) : this.props.children
+  }
+}
+
+/** Every room that `Page` has been given, including in renders that have suspended. */
+export const pageRooms = new Set<object>()
+
+export interface PageOptions extends AppOptions {
+  readonly password?: string
+  /** Puts the boundaries above the provider, which then suspends and fails with its children. */
+  readonly isProviderInside?: boolean
+  /** Replaces the page with an empty one. */
+  readonly isGone?: boolean
+}
+
+/** Mounts a component that opens a room and its document, and so suspends. */
+export function mountPage(options: PageOptions): void {
+  const { edge, isProviderInside, isGone } = options
+  const withBoundaries = (child: ReactNode) =>
+    h(Boundary, null, h(Suspense, { fallback: h('p', { id: 'page' }, 'fallback') }, child))
+
+  const page = isGone ? null : h(Page, options)
+  render(isProviderInside ? withBoundaries(withClient(edge, page)) : withClient(edge, withBoundaries(page)))
+}
+
+function Page({ room, password }: PageOptions) {
+  const joined = useRoom(room, { password })
+  pageRooms.add(joined)
+
+  const text = useContent(useDocument(joined), (doc) => doc.getText().toString())
+  return h('p', { id: 'page' }, `[${text}]`)
 }

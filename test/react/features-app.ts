@@ -1,200 +1,161 @@
 // A page whose components use the hooks of the optional features, for tests in Chromium. Each
 // component prints what its hooks return.
 
-import { createElement as h, StrictMode, useEffect, useMemo, useState } from 'react'
+import { createElement as h, type ReactNode, StrictMode, Suspense, useState } from 'react'
 import { createRoot } from 'react-dom/client'
-import * as Y from 'yjs'
 import type { Attachment } from '../../client/attachments.ts'
-import type { Waypost } from '../../client/index.ts'
-import { mail } from '../../client/mail/index.ts'
+import { type Handle, identities } from '../../client/index.ts'
+import { openMail } from '../../client/mail/index.ts'
 import { useAgreement } from '../../client/react/experimental.ts'
 import * as hooks from '../../client/react.ts'
-import { connect } from '../support/connect.ts'
 
 export const root = createRoot(document.body)
 
 interface Props {
-  readonly edge: string
   readonly name: string | undefined
-}
-
-let shared: Promise<Waypost> | undefined
-
-function clientFor(edge: string): Promise<Waypost> {
-  shared ??= connect(edge, { identity: 'me' })
-  return shared
 }
 
 const button = (text: string, onClick: () => unknown) =>
   h('button', { type: 'button', onClick }, text)
 
-function Notes({ edge, name }: Props) {
-  const [notes, { saved, state }] = hooks.useDocument(clientFor(edge), name, {
-    password: 'correct horse',
+const describe = ({ state, error }: Pick<Handle, 'state' | 'error'>) =>
+  `${state} ${error?.reason ?? error?.code}`
+
+function Notes({ name }: Props) {
+  const notes = hooks.usePrivateDocument(name, {
+    suspend: false,
     initial: (doc) => doc.getText().insert(0, `${name}`),
   })
   const text = hooks.useContent(notes, (doc) => doc.getText().toString())
 
-  return button(notes ? `${text}: ${saved}` : state, () => notes?.doc.getText().insert(0, 'the '))
+  return button(`${text}: ${notes?.saved}`, () => notes?.doc.getText().insert(0, 'the '))
 }
 
-function Board({ edge, name }: Props) {
-  const [board, { role }] = hooks.useDocument(clientFor(edge), name)
+function Board({ name = '' }: Props) {
+  const board = hooks.usePrivateDocument(name)
   const text = hooks.useContent(board, (doc) => doc.getText().toString())
   const others = hooks.usePeers(board)
   const [, update] = hooks.usePresence(board)
 
-  return button(`${role} ${text} [${others.map(({ presence }) => presence.x)}]`, () => {
+  return button(`${board.role} ${text} [${others.map(({ presence }) => presence.x)}]`, () => {
     update({ x: 2 })
     update({ y: 3 })
-    board?.doc.getText().insert(0, 'my ')
+    board.doc.getText().insert(0, 'my ')
   })
 }
 
-function RoomNotes({ edge, name }: Props) {
-  const [room] = hooks.useRoom(clientFor(edge), name, { password: 'correct horse' })
-  const [joined, { role }] = hooks.useDocument(room)
-  const [named] = hooks.useDocument(clientFor(edge), name ? { room: name } : undefined, {
-    password: 'correct horse',
-  })
-  const text = hooks.useContent(named, (doc) => doc.getText().toString())
+function RoomNotes({ name = '' }: Props) {
+  const notes = hooks.useDocument(hooks.useRoom(name, { password: 'correct horse' }))
+  const text = hooks.useContent(notes, (doc) => doc.getText().toString())
 
-  return button(`${role} [${text}]`, () => joined?.doc.getText().insert(0, 'ours'))
+  return button(`${notes.role} [${text}]`, () => notes.doc.getText().insert(0, 'ours'))
 }
 
-function News({ edge, name }: Props) {
+function News({ name }: Props) {
   const [headline, setHeadline] = useState('')
-  const [news, { size }] = hooks.useTopic<string>(clientFor(edge), name)
-  const [isOnline] = hooks.useStatus(clientFor(edge), ({ online }) => online)
+  const news = hooks.useTopic<string>(name)
+  const isOnline = hooks.useStatus(({ online }) => online)
   hooks.useListener(news, 'message', setHeadline)
 
-  return button(`${isOnline} ${size} ${headline}`, () => {})
+  return button(`${isOnline} ${news?.size} ${headline}`, () => {})
 }
 
-function Owner({ edge, name }: Props) {
-  const [room] = hooks.useRoom(clientFor(edge), name)
-  const [agreement, { members }] = useAgreement<string>(room)
+function Owner({ name }: Props) {
+  const agreement = useAgreement<string>(hooks.useRoom(name))
   const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('winner')?.value)
 
-  return button(`${members?.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
+  return button(`${agreement?.members.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
 }
 
-/** Its `connect()` fails, and every hook must report that as state. */
+/** Its client is refused, and no hook may throw or hide that. */
 function Failing() {
-  shared ??= connect('ftp://edge')
-  shared.catch(() => {}) // It fails before the first effect can handle that.
+  const waypost = hooks.useWaypost()
+  const room = hooks.useRoom('lobby')
+  useAgreement(room)
+  hooks.useMailHistory('dm')
 
   const results = [
-    hooks.useRoom(shared, 'lobby'),
-    hooks.useDocument(shared, 'notes'),
-    hooks.useTopic(shared, 'news'),
-    useAgreement(shared),
-    hooks.useChannel(shared, 'mail'),
-    hooks.useStatus(shared),
-    hooks.useDocuments(shared),
-    hooks.useDevices(shared),
+    waypost,
+    room,
+    hooks.usePrivateDocument('notes', { suspend: false }),
+    hooks.useTopic('news'),
+    hooks.useDocuments()[1],
+    hooks.useDevices()[1],
   ]
 
-  return button([...new Set(results.map(([, { error }]) => error?.name))].join(), () => {})
+  return button([...new Set(results.map((result) => result?.error?.code))].join(), () => {})
 }
 
 /** Its identity secret comes from a server that fails at first. */
-function Account({ edge, name = '' }: Props) {
-  const [waypost, { state, error, signOut }] = hooks.useWaypost(edge, {
-    identity: { name, secret: () => fetch(`/secret/${name}`) },
-  })
-  const [, idle] = hooks.useWaypost(undefined, { identity: name })
-  Object.assign(globalThis, { waypost, signOut, signOutWithoutEdge: idle.signOut })
+function Account() {
+  const waypost = hooks.useWaypost()
+  Object.assign(globalThis, { waypost })
 
-  return button(`${state} ${error?.reason ?? error?.code}`, () => waypost?.signOut())
+  return button(describe(waypost), () => waypost.signOut())
 }
 
 /** A user of a closed edge. */
-function Devices({ edge, name = '' }: Props) {
-  const [waypost, { state, error, signOut, retry }] = hooks.useWaypost(edge, {
-    token: () => fetch('/token'),
-    identity: { name, secret: () => fetch('/secret') },
-    features: [mail],
-  })
+function Devices({ name = '' }: Props) {
+  const waypost = hooks.useWaypost()
+  const retry = hooks.useRetry()
+  openMail(waypost)
 
-  const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
-  const [devices, list] = hooks.useDevices(waypost)
-  const text = waypost
-    ? `${isOnline} ${list.error ? 'failed' : devices?.length}`
-    : `${state} ${error?.reason ?? error?.code}`
-  Object.assign(globalThis, { signOut })
+  const isOnline = hooks.useStatus(({ online }) => online)
+  const [devices, list] = hooks.useDevices()
+  const text = `${isOnline} ${list.error ? 'failed' : devices?.length}`
 
-  return button(text, () => signOut({ discardUnsent: true }).then(retry))
+  const startAfresh = () => identities.forget(name).then(retry)
+  return button(waypost.state === 'closed' ? describe(waypost) : text, startAfresh)
 }
 
 /** Opens nothing but the client, which must notice by itself that the login has ended. */
-function Login({ edge, name = '' }: Props) {
-  const [waypost, { error, retry }] = hooks.useWaypost(edge, {
-    token: () => fetch('/token'),
-    identity: { name, secret: () => fetch('/secret') },
-    features: [mail],
-  })
+function Login() {
+  openMail(hooks.useWaypost())
+  const text = hooks.useStatus(({ online, error }) => `${online} ${error?.code}`)
 
-  const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
-  return button(`${isOnline} ${error?.code}`, retry)
+  return button(text, hooks.useRetry())
 }
 
 /** Every text that `Member` has rendered. */
 export const shown = new Set<string>()
 
 /** A logged-in user whose access comes and goes. `name` replaces the room's document. */
-function Member({ edge, name }: Props) {
-  const [waypost, { error }] = hooks.useWaypost(edge, { auth: '/login' })
-  const [, room] = hooks.useRoom(waypost, 'acme/board')
-  const doc = useMemo(() => new Y.Doc(), [])
-  const [, board] = hooks.useDocument(
-    waypost,
-    name ?? { room: 'acme/board' },
-    name ? { doc } : { password: 'secret' },
-  )
+function Member({ name }: Props) {
+  const waypost = hooks.useWaypost()
+  const room = hooks.useRoom('acme/board')
+  const ofRoom = hooks.useDocument(room, { suspend: false })
+  const board = hooks.usePrivateDocument(name, { suspend: false }) ?? ofRoom
 
-  const describe = (status: hooks.HandleStatus) => status.error?.code ?? status.state
-  const text = waypost
-    ? `${waypost.claims?.role}, room: ${describe(room)}, board: ${describe(board)} ${board.role}`
-    : `${error?.code}`
+  const outcome = (handle?: Pick<Handle, 'state' | 'error'>) => handle?.error?.code ?? handle?.state
+  const text =
+    waypost.error?.code ??
+    `${waypost.claims?.role}, room: ${outcome(room)}, board: ${outcome(board)} ${board?.role}`
   shown.add(text)
 
   return button(text, () => {})
 }
 
-/** Crashes if a hook returns a closed handle, as an effect that used the handle would. */
-function Team({ edge, name = '' }: Props) {
-  const [waypost, { state, signOut }] = hooks.useWaypost(edge, { identity: name, features: [mail] })
-  const [history] = hooks.useMailHistory(waypost, 'dm')
-  const [notes] = hooks.useDocument(waypost, 'notes')
-  const [room] = hooks.useRoom(waypost, 'vote-team')
-  const [agreement] = useAgreement(room)
-  const handles = [history, notes, room, agreement].filter((handle) => handle !== undefined)
+/** Shows the state of its client, and of all that it has open. */
+function Team() {
+  const waypost = hooks.useWaypost()
+  const room = hooks.useRoom('vote-team')
+  const history = hooks.useMailHistory('dm')
+  const handles = [waypost, room, history, useAgreement(room), hooks.usePrivateDocument('notes')]
 
-  useEffect(() => {
-    if (handles.some((handle) => handle.state === 'closed')) {
-      throw new Error('a hook has returned a closed handle')
-    }
-  })
-
-  return button(`${state} ${handles.length}`, () => signOut({ discardUnsent: true }))
+  const states = new Set(handles.map((handle) => handle?.state))
+  return button([...states].join(), () => waypost.signOut({ discardUnsent: true }))
 }
 
 /** `name` is the user, who writes to `other`. A click opens their conversation and sends a file. */
-function Messenger({ edge, name = '' }: Props) {
+function Messenger({ name = '' }: Props) {
   const other = name.startsWith('ada') ? name.replace('ada', 'bob') : name.replace('bob', 'ada')
-  const [waypost] = hooks.useWaypost(edge, {
-    token: () => fetch('/token'),
-    identity: { name, secret: () => fetch('/secret') },
-    features: [mail],
-  })
-  const [room] = hooks.useRoom(waypost, 'team')
+  const room = hooks.useRoom('team')
   const people = [...hooks.usePeople(room).keys()].map((userId) => userId.slice(0, 3))
 
   const [isOpen, setOpen] = useState(false)
-  const [history, { unread }] = hooks.useMailHistory<{ file: Attachment }>(waypost, 'dm')
+  const history = hooks.useMailHistory<{ file: Attachment }>('dm')
   const [first] = hooks.useConversation(history, isOpen ? other : undefined)
-  const [url] = hooks.useAttachment(waypost, first?.content.file)
+  const [url] = hooks.useAttachment(first?.content.file)
 
   const onClick = () => {
     setOpen(true)
@@ -202,12 +163,13 @@ function Messenger({ edge, name = '' }: Props) {
   }
 
   const file = url && first?.content.file.document ? first.content.file.name : 'no file'
-  return button(history ? `[${people}] ${unread?.get(other) ?? 0} unread, ${file}` : '', onClick)
+  const unread = history?.unread.get(other) ?? 0
+  return button(history ? `[${people}] ${unread} unread, ${file}` : '', onClick)
 }
 
 /** `name` is the attachment as JSON, so each render passes a new object to the hook. */
-function Photo({ edge, name = 'null' }: Props) {
-  const [url, status] = hooks.useAttachment(clientFor(edge), JSON.parse(name))
+function Photo({ name = 'null' }: Props) {
+  const [url, status] = hooks.useAttachment(JSON.parse(name))
   const { progress, isWaitingForUpload, error } = status
   const outcome = error?.code ?? (isWaitingForUpload ? 'waiting' : undefined)
   Object.assign(globalThis, url && { photoUrl: url })
@@ -228,12 +190,34 @@ const COMPONENTS = {
   Member,
   Team,
   Messenger,
+} satisfies Record<string, (props: Props) => ReactNode>
+
+function getClientOptions(component: keyof typeof COMPONENTS, name = '') {
+  switch (component) {
+    case 'Account':
+      return { identity: { name, secret: () => fetch(`/secret/${name}`) } }
+    case 'Devices':
+    case 'Login':
+    case 'Messenger':
+      return { token: () => fetch('/token'), identity: { name, secret: () => fetch('/secret') } }
+    case 'Failing':
+      return { auth: () => new Response(null, { status: 403 }) }
+    case 'Member':
+      return { auth: '/login' }
+    default:
+      return { identity: 'me' }
+  }
 }
 
-/** Renders a component `count` times. */
-export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {
-  const copies = Array.from({ length: count }, (_, key) =>
-    h(COMPONENTS[component], { ...props, key }),
-  )
-  root.render(h(StrictMode, null, copies))
+/** Renders a component `count` times. With none, the provider goes too. */
+export function render(
+  component: keyof typeof COMPONENTS,
+  { edge, name }: Props & { readonly edge: string },
+  count = 1,
+): void {
+  const copies = Array.from({ length: count }, (_, key) => h(COMPONENTS[component], { name, key }))
+  const options = { edge, ...getClientOptions(component, name) }
+
+  const page = h(hooks.WaypostProvider, options, h(Suspense, null, copies))
+  root.render(h(StrictMode, null, count > 0 && page))
 }

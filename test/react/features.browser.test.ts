@@ -5,7 +5,7 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { attachments } from '../../client/attachments.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { openPrivateDocument } from '../../client/documents/index.ts'
 import { createIdentitySecret, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
@@ -14,7 +14,7 @@ import { Browser } from '../server/login-app.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { pageScript } from '../support/page-script.ts'
+import { reactPageScript } from '../support/page-script.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser, openUser, secretOf } from '../support/users.ts'
 
@@ -29,7 +29,7 @@ describe('a component', () => {
     ;[edge, browser, script] = await Promise.all([
       LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'vote-*' } }),
       TestBrowser.launch(),
-      pageScript('app', "export * from './test/react/features-app.ts'"),
+      reactPageScript('test/react/features-app.ts'),
     ])
   })
 
@@ -60,7 +60,7 @@ describe('a component', () => {
     })
 
     await render('Notes', undefined, 2)
-    await shows('connecting', 'connecting')
+    await shows('undefined: undefined', 'undefined: undefined')
     await render('Notes', 'first', 2)
     await shows('first: edge', 'first: edge')
     await page.locator('button').first().click()
@@ -75,7 +75,7 @@ describe('a component', () => {
   it("shows a document's attachment under an object URL, and releases that afterwards", async () => {
     const { page, render, shows } = await open()
     const ada = await openClient(edge.url)
-    const photo = await (await openDocument(ada, 'album')).attach(new Blob(['a photo']))
+    const photo = await (await openPrivateDocument(ada, 'album').ready).attach(new Blob(['a photo']))
     const deleted = await attachments.upload(ada, new Blob(['another']))
     await attachments.delete(ada, deleted)
     const readUrl = () => page.evaluate("fetch(photoUrl).then((r) => r.text(), () => 'released')")
@@ -91,7 +91,7 @@ describe('a component', () => {
 
   it("keeps looking for a document's attachment that the edge does not have yet", async () => {
     const { render, shows } = await open()
-    const album = await openDocument(await openClient(edge.url), 'album')
+    const album = await openPrivateDocument(await openClient(edge.url), 'album').ready
     const photo = await album.attach(new Blob(['a photo']))
     await album.detach(photo)
 
@@ -107,7 +107,7 @@ describe('a component', () => {
 
   it("shares cursors only while it is a member, and gets a copy without a reader's edits when promoted", async () => {
     const { page, render, shows } = await open()
-    const board = await openDocument(await openClient(edge.url), 'board')
+    const board = await openPrivateDocument(await openClient(edge.url), 'board').ready
     const cursors = () => board.peers.map(({ presence }) => presence)
     board.doc.getText().insert(0, 'plan')
     board.updatePresence({ x: 1 })
@@ -124,7 +124,7 @@ describe('a component', () => {
     await expect.poll(cursors).toEqual([])
   })
 
-  it("opens a room's document by the room or by its name", async () => {
+  it("opens a room's document, and shows its edits", async () => {
     const { page, render, shows } = await open()
     await render('RoomNotes', 'team')
     await shows('write []')
@@ -136,7 +136,7 @@ describe('a component', () => {
     const { render, shows } = await open()
     await render('News', 'news')
     await shows('true 1 ')
-    await (await openTopic(await openClient(edge.url), 'news')).send('Hello')
+    await openTopic(await openClient(edge.url), 'news').send('Hello')
     await shows('true 2 Hello')
   })
 
@@ -148,10 +148,10 @@ describe('a component', () => {
     await shows('1 ada', '1 ada')
   })
 
-  it('gets a failure of connect() as state from every hook', async () => {
+  it('gets the refusal of its client from every hook', async () => {
     const { render, shows } = await open()
     await render('Failing')
-    await shows('TypeError')
+    await shows('not-allowed')
   })
 
   it('connects once the identity secret can be fetched, follows the user, and learns of a sign-out', async () => {
@@ -166,26 +166,24 @@ describe('a component', () => {
     })
 
     await render('Account', 'ada')
-    await shows('connecting secret-failed')
+    await shows('offline secret-failed')
     status = 200
-    await shows('connected undefined')
+    await shows('online undefined')
     const ada = await page.evaluate('waypost.id')
     await render('Account', 'bob')
     await expect.poll(async () => (await page.evaluate('waypost?.id')) ?? ada).not.toBe(ada)
-    expect(await page.evaluate('signOutWithoutEdge().catch(({ code }) => code)')).toBe(
-      'unsent-work',
-    )
+    await shows('online undefined')
     await page.click('button')
     await shows('closed signed-out')
-    expect(await page.evaluate('signOut()')).toBeUndefined()
+    expect(await page.evaluate('waypost.signOut()')).toBeUndefined()
   })
 
-  it('never gets a closed handle while its client signs out', async () => {
+  it('keeps its handles, which are closed, when its client signs out', async () => {
     const { page, render, shows } = await open()
     await render('Team', 'ada')
-    await shows('connected 4')
+    await shows('online')
     await page.click('button')
-    await shows('closed 0')
+    await shows('closed')
   })
 
   it('lists people, shows a file in a conversation, and marks that as read', async () => {
@@ -248,7 +246,6 @@ describe('a component', () => {
     await shows()
     await render('Devices', userId)
     await shows('closed device-removed')
-    expect(await page.evaluate('signOut().catch(({ code }) => code)')).toBe('unsent-work')
     await page.click('button')
     await shows('true 2')
   })
@@ -297,7 +294,7 @@ describe('a component', () => {
 
     const grant = (access: object) => Object.assign(server.session ?? {}, access)
     await render('Member')
-    await shows('editor, room: connected, board: connected write')
+    await shows('editor, room: online, board: online write')
 
     grant({ rooms: [], claims: { role: 'guest' } })
     await server.backend.revoke(userId)
@@ -314,7 +311,7 @@ describe('a component', () => {
 
     grant({ rooms: ['acme/*'], claims: { role: 'editor' } })
     await server.backend.revoke(userId)
-    await shows('editor, room: connected, board: connected write')
+    await shows('editor, room: online, board: online write')
 
     isSuspended = true
     await server.backend.revoke(userId)
@@ -329,21 +326,21 @@ describe('a component', () => {
 
     isOffline = false
     isSuspended = false
-    await showsOnReturn('editor, room: connected, board: connected write')
+    await showsOnReturn('editor, room: online, board: online write')
 
     const admin = await new Browser(closed.url).logIn(newUser('bob'))
-    const notes = await openDocument(await admin.connect(), 'notes')
+    const notes = await openPrivateDocument(await admin.connect(), 'notes').ready
     await notes.members.add({ userId }, 'write')
     await render('Member', notes.url)
-    await shows('editor, room: connected, board: connected write')
+    await shows('editor, room: online, board: online write')
     await notes.members.remove({ userId })
-    await shows('editor, room: connected, board: removed undefined')
+    await shows('editor, room: online, board: removed undefined')
     await notes.members.add({ userId }, 'read')
-    await showsOnReturn('editor, room: connected, board: connected read')
+    await showsOnReturn('editor, room: online, board: online read')
   })
 })
 
-it('waypost/react loads Yjs and the other optional features only on demand', async () => {
+it('waypost/react is a client module, and loads Yjs and the other optional features only on demand', async () => {
   const entries = { index: 'client/index.ts', react: 'client/react.ts' }
   const files = await bundleClient({ entries, chunkNames: '[name].js', use: 'package' })
   const loaded = new Set(['react.js'])
@@ -358,6 +355,7 @@ it('waypost/react loads Yjs and the other optional features only on demand', asy
     }
   }
 
+  expect(files.find(({ fileName }) => fileName === 'react.js')?.code).toMatch(/^.use client.;/)
   expect(loaded).toContain('react')
   expect(loaded).not.toContain('yjs')
   expect(modules.filter((id) => /\/client\/(?!core\/|react\/)\w+\//.test(id))).toEqual([])

@@ -19,11 +19,11 @@ export async function openNotes(waypost: Waypost): Promise<void> {
   expectTypeOf(history.messages[0]?.content).toEqualTypeOf<Note | undefined>()
 }
 
-export function useNotes(waypost: Waypost): void {
-  const [history] = useMailHistory(waypost, 'notes', { schema })
+export function useNotes(): void {
+  const history = useMailHistory('notes', { schema })
   void history?.send({ sentAt: '2030-01-01' }, { to: { userId: 'bob' } })
   expectTypeOf(useConversation(history, 'bob')[0]?.content).toEqualTypeOf<Note | undefined>()
 
-  const [annotated] = useMailHistory<Note>(waypost, 'notes', { schema })
+  const annotated = useMailHistory<Note>('notes', { schema })
   expectTypeOf(annotated?.messages[0]?.content).toEqualTypeOf<Note | undefined>()
 }

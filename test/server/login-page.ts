@@ -1,25 +1,33 @@
 // A React page that has nothing but `auth`, for login.browser.test.ts.
 
-import { createElement, StrictMode } from 'react'
-import { createRoot } from 'react-dom/client'
-import { useWaypost } from '../../client/react.ts'
+import { createElement, StrictMode, useState } from 'react'
+import { createRoot, type Root } from 'react-dom/client'
+import { useRetry, useWaypost, WaypostProvider, type WaypostProviderProps } from '../../client/react.ts'
 import { replaceIdentity } from '../../client/users.ts'
 
 /** Everything that the page has shown, so that a test can see a login page that only flashes. */
 export const shown: string[] = []
 
-function Session({ edge }: { edge: string }) {
-  const [waypost, { error, retry, signOut }] = useWaypost(edge, { auth: '/api/waypost' })
-  const replace = () => waypost && replaceIdentity(waypost)
-  Object.assign(globalThis, { waypost, retry, signOut, replace })
+let root: Root | undefined
+let mountCount = 0
 
-  const text = waypost?.userId ?? error?.code ?? 'connecting'
+function Session({ label }: { label: string }) {
+  const waypost = useWaypost()
+  const [mount] = useState(() => ++mountCount)
+  const retry = useRetry()
+  const replace = () => replaceIdentity(waypost)
+  Object.assign(globalThis, { waypost, retry, signOut: waypost.signOut, replace, mount })
+
+  const text = label + (waypost.error?.code ?? waypost.userId ?? 'loading')
   shown.push(text)
   return createElement('p', null, text)
 }
 
-export function render(edge: string): void {
-  createRoot(document.body).render(
-    createElement(StrictMode, null, createElement(Session, { edge })),
-  )
+/** With `userId`, the text begins with that prop. */
+export function render(edge: string, props: Pick<WaypostProviderProps, 'userId'> = {}): void {
+  const session = createElement(Session, { label: 'userId' in props ? `${props.userId}: ` : '' })
+  const page = createElement(WaypostProvider, { edge, auth: '/api/waypost', ...props }, session)
+
+  root ??= createRoot(document.body)
+  root.render(createElement(StrictMode, null, page))
 }

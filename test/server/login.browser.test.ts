@@ -1,11 +1,11 @@
-// Tests `useWaypost` with `auth` in Chromium, where the tabs of a browser share a cookie and
+// Tests `WaypostProvider` with `auth` in Chromium, where the tabs of a browser share a cookie and
 // storage.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { pageScript } from '../support/page-script.ts'
+import { reactPageScript } from '../support/page-script.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser } from '../support/users.ts'
 import { Browser } from './login-app.ts'
@@ -18,7 +18,7 @@ beforeAll(async () => {
   ;[edge, chromium, script] = await Promise.all([
     LocalEdge.start({ vars: { TOKEN_SECRET } }),
     TestBrowser.launch(),
-    pageScript('app', "export * from './test/server/login-page.ts'"),
+    reactPageScript('test/server/login-page.ts'),
   ])
 }, 90_000)
 afterEach(() => chromium?.closePages())
@@ -26,13 +26,13 @@ afterAll(() => chromium?.close().then(() => edge.stop()))
 
 const shows = (page: Page, text: string) => expect.poll(() => page.textContent('p')).toBe(text)
 
-async function load(page: Page): Promise<Page> {
+async function load(page: Page, props = {}): Promise<Page> {
   await page.addScriptTag({ content: script })
-  await page.evaluate(`app.render('${edge.url}')`)
+  await page.evaluate(`app.render('${edge.url}', ${JSON.stringify(props)})`)
   return page
 }
 
-async function openFirstTab(browser: Browser): Promise<Page> {
+async function openFirstTab(browser: Browser, props = {}): Promise<Page> {
   const page = await chromium.page()
 
   await page.context().route('**/api/waypost', async (route) => {
@@ -47,7 +47,7 @@ async function openFirstTab(browser: Browser): Promise<Page> {
     return route.fulfill({ status: response.status, body: await response.text() })
   })
 
-  return load(page)
+  return load(page, props)
 }
 
 async function openTabBeside(first: Page): Promise<Page> {
@@ -66,9 +66,11 @@ it('follows a login, a second user in another tab, an offline start and a sign-o
   await first.evaluate('retry()')
   await shows(first, adaId)
 
+  const mountOfAda = await first.evaluate('mount')
   await browser.logIn(bobId)
   await shows(await openTabBeside(first), bobId)
   await shows(first, bobId)
+  expect(await first.evaluate('mount')).not.toBe(mountOfAda)
 
   browser.isOffline = true
   const offline = await openTabBeside(first)
@@ -90,7 +92,7 @@ it('leaves the login page in all tabs when someone logs in in one of them', asyn
   const first = await openFirstTab(browser)
   const second = await openTabBeside(first)
 
-  // The second round starts from a sign-out, and not from a failed `connect()`.
+  // The second round starts from a sign-out, and not from a failed start.
   for (const userId of [adaId, bobId]) {
     await shows(first, 'signed-out')
     await shows(second, 'signed-out')
@@ -111,10 +113,46 @@ it('goes on in all tabs after a replacement, without showing the login page', as
   const second = await openTabBeside(first)
   await shows(second, adaId)
 
+  const mount = await first.evaluate('mount')
   const { id } = await first.evaluate<{ id: string }>('replace()')
 
   for (const tab of [first, second]) {
     await expect.poll(() => tab.evaluate('waypost?.id')).toBe(id)
     expect(await tab.evaluate('app.shown')).not.toContain('signed-out')
   }
+
+  expect(await first.evaluate('mount')).toBe(mount)
+})
+
+it('follows the prop `userId`, and leaves nothing of one user to the next', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const browser = await new Browser(edge.url).logIn(adaId)
+  const page = await openFirstTab(browser, { userId: null })
+  const setUser = (userId: string | null) =>
+    page.evaluate(`app.render('${edge.url}', ${JSON.stringify({ userId })})`)
+
+  // Without a user, not even `ready` starts the client.
+  await shows(page, 'null: loading')
+  await page.evaluate('void waypost.ready.catch(() => {})')
+  const firstMount = await page.evaluate('mount')
+  expect(browser.requests).toEqual([])
+
+  await setUser(adaId)
+  await shows(page, `${adaId}: ${adaId}`)
+  expect(await page.evaluate('mount')).toBe(firstMount)
+  await page.evaluate('void (globalThis.roomOfAda = waypost.room("acme/board"))')
+
+  await browser.logIn(bobId)
+  await setUser(bobId)
+  await shows(page, `${bobId}: ${bobId}`)
+  expect(await page.evaluate('roomOfAda.state')).toBe('closed')
+  expect(await page.evaluate('app.shown')).not.toContain(`${bobId}: ${adaId}`)
+  const mountOfBob = await page.evaluate('mount')
+  expect(mountOfBob).not.toBe(firstMount)
+
+  await page.evaluate('void (globalThis.clientOfBob = waypost)')
+  await setUser(null)
+  await shows(page, 'null: loading')
+  expect(await page.evaluate('mount')).not.toBe(mountOfBob)
+  await expect.poll(() => page.evaluate('clientOfBob.state')).toBe('closed')
 })

@@ -17,6 +17,7 @@ export async function pageScript(
   globalName: string,
   source: string,
   alias: Record<string, string> = {},
+  define?: Record<string, string>,
 ): Promise<string> {
   const stdin = {
     contents: source,
@@ -31,8 +32,15 @@ export async function pageScript(
     splitting: false,
     globalName,
     alias,
+    ...(define && { define }),
   })
 
   const [script = ''] = files.values()
   return script.replace(`var ${globalName}=`, `globalThis.${globalName}=`)
+}
+
+/** Puts the exports of a file into `app`. StrictMode works only in React's development build. */
+export function reactPageScript(path: string): Promise<string> {
+  const define = { 'process.env.NODE_ENV': '"development"' }
+  return pageScript('app', `export * from './${path}'`, {}, define)
 }

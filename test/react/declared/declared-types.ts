@@ -2,8 +2,8 @@
 // server. `npm run typecheck` compiles this file, and nothing runs it.
 
 import { expectTypeOf } from 'vitest'
-import type { Connecting, LoggedInWaypost, Peer, Presence, Room, Waypost } from 'waypost'
-import { getAwareness, openDocument, openMailHistory, type SharedDocument } from 'waypost/documents'
+import type { LoggedInWaypost, Peer, Presence, ReadyRoom, Room, Waypost } from 'waypost'
+import { getAwareness, openDocument, openMailHistory, openPrivateDocument, type PrivateDocument } from 'waypost/documents'
 import {
   useChannel,
   useContent,
@@ -12,6 +12,7 @@ import {
   useMailHistory,
   usePeers,
   usePeople,
+  usePrivateDocument,
   useRoom,
   useSelf,
 } from 'waypost/react'
@@ -42,21 +43,21 @@ declare module 'waypost' {
 
 type DeclaredName = 'chat' | 'grab' | 'round' | 'sum' | `moves/${string}`
 
-export async function presence(waypost: Waypost, connecting: Connecting): Promise<void> {
-  const room = await connecting.join('lobby', { presence: { name: 'Ada' } })
-  expectTypeOf(room).toEqualTypeOf<Room<Presence>>()
+export async function presence(waypost: Waypost): Promise<void> {
+  const room = await waypost.room('lobby', { presence: { name: 'Ada' } }).ready
+  expectTypeOf(room).toEqualTypeOf<ReadyRoom<Presence>>()
   expectTypeOf(room.self.presence.name).toBeString()
   room.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Partial<Presence> & object>())
   room.updatePresence({ cursor: { x: 1, y: 2 } })
 
-  type Arguments = Parameters<typeof waypost.join<Presence>>
+  type Arguments = Parameters<typeof waypost.room<Presence>>
   expectTypeOf<['lobby', { presence: { name: 'Ada' } }]>().toExtend<Arguments>()
   expectTypeOf<['lobby']>().not.toExtend<Arguments>()
   expectTypeOf<['lobby', { password: 'secret' }]>().not.toExtend<Arguments>()
   expectTypeOf<['lobby', { presence: { nmae: 'Ada' } }]>().not.toExtend<Arguments>()
 }
 
-export async function requestWithoutMessage(room: Room): Promise<void> {
+export async function requestWithoutMessage(room: ReadyRoom): Promise<void> {
   expectTypeOf(await room.channel('round').request({ to: room.host })).toBeNumber()
 }
 
@@ -69,19 +70,19 @@ export function useLiteralReplies(room: Room): void {
   expectTypeOf<() => Promise<'lost'>>().not.toExtend<Parameters<typeof grabs.on<'message'>>[1]>()
 }
 
-export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
-  const game = await waypost.join<{ score: number }>('game', { presence: { score: 0 } })
+export function anotherKindOfRoom(waypost: Waypost): void {
+  const game = waypost.room<{ score: number }>('game', { presence: { score: 0 } })
   game.channel('chat').on('message', (_, { from }) => {
     expectTypeOf(from.presence).toEqualTypeOf<Partial<{ score: number }> & object>()
   })
 
-  await waypost.join<object>('without presence')
+  waypost.room<object>('without presence')
 }
 
 type Caret = { selection: string }
 type Player = { score: number }
 
-export function roomOfAnyKind(game: Room<Player>, nameOf: (peer: Peer) => string): Room {
+export function roomOfAnyKind(game: ReadyRoom<Player>, nameOf: (peer: Peer) => string): Room {
   game.peers.map(nameOf)
   game.everyone.map(nameOf)
   nameOf(game.self)
@@ -94,14 +95,14 @@ export function roomOfAnyKind(game: Room<Player>, nameOf: (peer: Peer) => string
 
 export function plainErrors(waypost: Waypost, room: Room): void {
   // The compiler prints this type if a field of the initial presence is wrong.
-  type Options = Parameters<typeof waypost.join<Presence>>[1]
+  type Options = Parameters<typeof waypost.room<Presence>>[1]
   expectTypeOf<Options['presence']>().toEqualTypeOf<Presence>()
 
   const sum = room.channel('sum')
   expectTypeOf<() => void>().not.toExtend<Parameters<typeof sum.on<'message'>>[1]>()
 }
 
-export function users(room: Room, notes: SharedDocument): void {
+export function users(room: ReadyRoom, notes: PrivateDocument): void {
   expectTypeOf(room.self.userId).toBeString()
   expectTypeOf(room.host.userId).toBeString()
   expectTypeOf<Peer['userId']>().toBeString()
@@ -114,39 +115,35 @@ export function users(room: Room, notes: SharedDocument): void {
   notes.on('join', (peer) => expectTypeOf(peer.userId).toBeString())
 }
 
-export async function documents(waypost: Waypost, game: Room<Player>): Promise<void> {
-  const notes = await openDocument(waypost, 'notes', { presence: { name: 'Ada' } })
-  expectTypeOf(notes).toEqualTypeOf<SharedDocument<Presence>>()
+export function documents(waypost: Waypost, game: Room<Player>): void {
+  const notes = openPrivateDocument(waypost, 'notes', { presence: { name: 'Ada' } })
+  expectTypeOf(notes).toEqualTypeOf<PrivateDocument<Presence>>()
 
-  const draft = await openDocument<Caret>(waypost, 'draft', { presence: { selection: '' } })
+  const draft = openPrivateDocument<Caret>(waypost, 'draft', { presence: { selection: '' } })
   draft.on('join', (peer) =>
     expectTypeOf(peer.presence.selection).toEqualTypeOf<string | undefined>(),
   )
   getAwareness(draft)
 
-  const board = await openDocument(game, { presence: { score: 0 } })
-  expectTypeOf(board.presence).toEqualTypeOf<Partial<Player>>()
-  expectTypeOf((await openDocument<Caret>(game)).presence).toEqualTypeOf<Partial<Caret>>()
+  expectTypeOf(openDocument(game).room.presence).toEqualTypeOf<Player>()
 }
 
-export function useDocumentHooks(waypost: Waypost, game: Room<Player> | undefined): void {
-  const [notes] = useDocument(waypost, 'notes')
-  expectTypeOf(notes?.presence).toEqualTypeOf<Partial<Presence> | undefined>()
+export function useDocumentHooks(game: Room<Player>): void {
+  const notes = usePrivateDocument('notes')
+  expectTypeOf(notes.presence).toEqualTypeOf<Partial<Presence>>()
+  expectTypeOf(notes.url).toBeString()
   expectTypeOf(usePeers(notes, (peer) => peer.userId)).toEqualTypeOf<string[]>()
 
-  expectTypeOf(useSelf(notes)).toEqualTypeOf<SharedDocument['self']>()
+  expectTypeOf(useSelf(notes)).toEqualTypeOf<PrivateDocument['self']>()
 
-  const [draft] = useDocument<Caret>(waypost, { room: 'team' })
+  const draft = usePrivateDocument<Caret>('draft', { presence: { selection: '' } })
   expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<
     (Partial<Caret> & object)[]
   >()
-  useContent(draft, (doc) => doc.guid)
+  expectTypeOf(useContent(draft, (doc) => doc.guid)).toBeString()
 
-  const [board] = useDocument(game)
-  expectTypeOf(board?.presence).toEqualTypeOf<Partial<Player> | undefined>()
-
-  const [rules] = useDocument<Caret>(game, { presence: { selection: '' } })
-  expectTypeOf(rules?.presence).toEqualTypeOf<Partial<Caret> | undefined>()
+  expectTypeOf(useDocument(game).room.presence).toEqualTypeOf<Player>()
+  expectTypeOf(useDocument(game, { suspend: false })).toBeNullable()
 }
 
 export async function channels(waypost: Waypost, room: Room, peer: Peer): Promise<void> {
@@ -179,21 +176,21 @@ export function library(room: Room<object>): void {
 }
 
 export function useHooks(waypost: Waypost): void {
-  const [room] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
+  const room = useRoom('lobby', { presence: { name: 'Ada' } })
   expectTypeOf(usePeers(room, (peer) => peer.presence.name)).toEqualTypeOf<(string | undefined)[]>()
   expectTypeOf(useSelf(room)?.presence).toEqualTypeOf<Presence | undefined>()
-  expectTypeOf(useSelf(room)).toEqualTypeOf(room?.self)
+  expectTypeOf(useSelf(room)).toEqualTypeOf(room.self)
 
-  const [chat] = useChannel(room, 'chat')
+  const chat = useChannel(room, 'chat')
   useListener(chat, 'message', (text, { from }) => {
     expectTypeOf(text).toBeString()
     expectTypeOf(from.presence.name).toEqualTypeOf<string | undefined>()
   })
 
-  const [mail] = useChannel(waypost, 'sum')
+  const mail = useChannel(waypost, 'sum')
   useListener(mail, 'message', (numbers) => numbers.length)
 
-  const [, { messages }] = useMailHistory(waypost, 'chat')
+  const messages = useMailHistory('chat')?.messages
   expectTypeOf(messages?.[0]?.content).toEqualTypeOf<string | undefined>()
 }
 
@@ -210,7 +207,7 @@ export async function server(backend: Backend): Promise<void> {
 
 type Role = 'teacher' | 'student'
 
-export function useClaimsOfMembers(room: Room, notes: SharedDocument): void {
+export function useClaimsOfMembers(room: ReadyRoom, notes: PrivateDocument): void {
   expectTypeOf(room.self.claims.role).toEqualTypeOf<Role>()
 
   // The server has no claims, and can be one of the peers. Only a room's document shows claims.
