@@ -22,8 +22,9 @@ interface Props {
 
 export function Board({ team, me }: Props) {
   const stored = team.doc.getMap<Card>('cards')
-  const cards =
-    useContent(team, () => [...stored.values()].sort((a, b) => a.createdAt - b.createdAt))
+  const cards = useContent(team, () =>
+    [...stored.values()].sort((a, b) => a.createdAt - b.createdAt),
+  )
 
   // A moved card is a new element, so we give the keyboard's focus back to it.
   const [movedId, setMovedId] = useState<string>()

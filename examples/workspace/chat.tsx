@@ -41,11 +41,7 @@ export function Chat({ room, team, me }: Props) {
       <Heading title="Team chat">
         Everyone in the team can read the last {MESSAGES_MAX} messages.
       </Heading>
-      <Messages
-        messages={messages}
-        empty="No messages yet. Say hello."
-        isShared
-      />
+      <Messages messages={messages} empty="No messages yet. Say hello." isShared />
       <small className="typing">{typist && `${person(typist).name} is typing…`}</small>
       <Composer
         label="Message the team"

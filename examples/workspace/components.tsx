@@ -1,5 +1,5 @@
 // Small components and helpers that all views use. None of them touches Waypost.
-import { type ReactNode, useState, useSyncExternalStore } from 'react'
+import { Component, type ReactNode, useState, useSyncExternalStore } from 'react'
 import { person } from './team.ts'
 
 export function Avatar({ userId, isOnline }: { userId: string | undefined; isOnline?: boolean }) {
@@ -55,6 +55,30 @@ export function Problem({ error, children }: { error: Error | undefined; childre
       {children}
     </p>
   )
+}
+
+/** Shows an error that has been thrown while rendering. Trying again mounts the children afresh. */
+export class ErrorBoundary extends Component<
+  { children: ReactNode },
+  { error: Error | undefined }
+> {
+  override state: { error: Error | undefined } = { error: undefined }
+  static getDerivedStateFromError = (error: Error) => ({ error })
+
+  override render() {
+    if (this.state.error === undefined) {
+      return this.props.children
+    }
+
+    return (
+      <main className="welcome card stack">
+        <Problem error={this.state.error} />
+        <button type="button" onClick={() => this.setState({ error: undefined })}>
+          Try again
+        </button>
+      </main>
+    )
+  }
 }
 
 interface HeadingProps {

@@ -8,8 +8,8 @@ import { useEffect, useRef } from 'react'
 import {
   type DocumentMember,
   getAwareness,
-  type Role,
   type PrivateDocument,
+  type Role,
 } from 'waypost/documents'
 import { usePrivateDocument } from 'waypost/react'
 import { Avatar, Heading, Problem, useAction } from './components.tsx'
@@ -48,7 +48,9 @@ export function DocumentView({
           me={me}
           isEditable={!isClosed && role !== undefined && role !== 'read'}
         />
-        {!isClosed && <Members page={page} members={page.members.list()} isAdmin={role === 'admin'} />}
+        {!isClosed && (
+          <Members page={page} members={page.members.list()} isAdmin={role === 'admin'} />
+        )}
       </div>
     </>
   )

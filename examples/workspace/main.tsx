@@ -6,7 +6,7 @@ import { createRoot } from 'react-dom/client'
 import { useRetry, useWaypost, WaypostProvider } from 'waypost/react'
 import { signOutEverywhere } from 'waypost/users'
 import { $ } from '../shared/ui.ts'
-import { Avatar, Problem, post, useAction } from './components.tsx'
+import { Avatar, ErrorBoundary, Problem, post, useAction } from './components.tsx'
 import { TEAM } from './team.ts'
 import { Workspace } from './workspace.tsx'
 
@@ -85,7 +85,9 @@ function SignIn({ onSignedIn }: { onSignedIn(): void }) {
 createRoot($('#root')).render(
   <StrictMode>
     <WaypostProvider edge="/edge" auth="/api/waypost">
-      <App />
+      <ErrorBoundary>
+        <App />
+      </ErrorBoundary>
     </WaypostProvider>
   </StrictMode>,
 )

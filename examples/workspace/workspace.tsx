@@ -1,7 +1,14 @@
 // The page of a user who is signed in. It opens what must stay open in every view: the team's room
 // with its document, direct messages and transfers.
 import { useState } from 'react'
-import { useDocument, useMailHistory, useRetry, useRoom, useTransfers, useWaypost } from 'waypost/react'
+import {
+  useDocument,
+  useMailHistory,
+  useRetry,
+  useRoom,
+  useTransfers,
+  useWaypost,
+} from 'waypost/react'
 import { Board } from './board.tsx'
 import { Chat } from './chat.tsx'
 import { Empty, Problem, useRoute } from './components.tsx'

@@ -111,7 +111,9 @@ export function mount({ edge, room, name }: AppOptions): void {
 
   // `Names` opens the room, so `Cursors` has to bring its presence to a room that is open.
   rerender = (key, mode = 'visible') =>
-    render(withClient(edge, h(Activity, { key, mode } as object as ActivityProps, h(Names), h(Cursors))))
+    render(
+      withClient(edge, h(Activity, { key, mode } as object as ActivityProps, h(Names), h(Cursors))),
+    )
 
   rerender('first')
 }
@@ -204,7 +206,11 @@ export function mountRivals({ edge, room }: AppOptions): void {
     return [
       h(Rival, { key: 1, password: 'first' }),
       hasRival && h(Rival, { key: 2, password: 'second' }),
-      h('div', { key: 3 }, button('remove', 'Remove', () => setRival(false))),
+      h(
+        'div',
+        { key: 3 },
+        button('remove', 'Remove', () => setRival(false)),
+      ),
     ]
   }
 
@@ -225,7 +231,9 @@ class Boundary extends Component<{ children?: ReactNode }, { code?: string | und
 
   override render() {
     const { code } = this.state
-    return code ? button('page', code, () => this.setState({ code: undefined })) : this.props.children
+    return code
+      ? button('page', code, () => this.setState({ code: undefined }))
+      : this.props.children
   }
 }
 
@@ -247,7 +255,11 @@ export function mountPage(options: PageOptions): void {
     h(Boundary, null, h(Suspense, { fallback: h('p', { id: 'page' }, 'fallback') }, child))
 
   const page = isGone ? null : h(Page, options)
-  render(isProviderInside ? withBoundaries(withClient(edge, page)) : withClient(edge, withBoundaries(page)))
+  render(
+    isProviderInside
+      ? withBoundaries(withClient(edge, page))
+      : withClient(edge, withBoundaries(page)),
+  )
 }
 
 function Page({ room, password }: PageOptions) {

@@ -75,7 +75,9 @@ describe('a component', () => {
   it("shows a document's attachment under an object URL, and releases that afterwards", async () => {
     const { page, render, shows } = await open()
     const ada = await openClient(edge.url)
-    const photo = await (await openPrivateDocument(ada, 'album').ready).attach(new Blob(['a photo']))
+    const photo = await (await openPrivateDocument(ada, 'album').ready).attach(
+      new Blob(['a photo']),
+    )
     const deleted = await attachments.upload(ada, new Blob(['another']))
     await attachments.delete(ada, deleted)
     const readUrl = () => page.evaluate("fetch(photoUrl).then((r) => r.text(), () => 'released')")

@@ -40,7 +40,10 @@ afterAll(async () => {
 async function openPage(): Promise<Page> {
   const page = await browser.page()
   page.on('console', (message) => {
-    if (message.type() === 'error' && !/WaypostError|WebSocket|Failed to load/.test(message.text())) {
+    if (
+      message.type() === 'error' &&
+      !/WaypostError|WebSocket|Failed to load/.test(message.text())
+    ) {
       warnings.push(message.text())
     }
   })
@@ -98,7 +101,10 @@ describe('components in a room', () => {
     await ada.getByText('online,first').waitFor()
     await ada.fill('input', 'second')
     await ada.getByText('online,second').waitFor()
-    const bob = await (await openClient(edge.url)).room(room, { password: 'second', presence: { name: 'Bob' } }).ready
+    const bob = await (await openClient(edge.url)).room(room, {
+      password: 'second',
+      presence: { name: 'Bob' },
+    }).ready
     await ada.getByText('online,second,Bob').waitFor()
     await ada.fill('input', 'third')
     await ada.getByText('online,third', { exact: true }).waitFor()
@@ -264,7 +270,8 @@ describe('a component that opens a room and its document', () => {
     await shows(page, 'page', 'not-allowed')
     expect(await page.evaluate(() => app.caught.size)).toBe(1)
 
-    const retryAndCount = () => page.click('button#page').then(() => page.evaluate(() => app.caught.size))
+    const retryAndCount = () =>
+      page.click('button#page').then(() => page.evaluate(() => app.caught.size))
     await expect.poll(retryAndCount).toBe(2)
   })
 })

@@ -2,7 +2,12 @@
 
 import { createElement, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
-import { useRetry, useWaypost, WaypostProvider, type WaypostProviderProps } from '../../client/react.ts'
+import {
+  useRetry,
+  useWaypost,
+  WaypostProvider,
+  type WaypostProviderProps,
+} from '../../client/react.ts'
 import { replaceIdentity } from '../../client/users.ts'
 
 /** Everything that the page has shown, so that a test can see a login page that only flashes. */

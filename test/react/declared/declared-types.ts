@@ -3,7 +3,13 @@
 
 import { expectTypeOf } from 'vitest'
 import type { LoggedInWaypost, Peer, Presence, ReadyRoom, Room, Waypost } from 'waypost'
-import { getAwareness, openDocument, openMailHistory, openPrivateDocument, type PrivateDocument } from 'waypost/documents'
+import {
+  getAwareness,
+  openDocument,
+  openMailHistory,
+  openPrivateDocument,
+  type PrivateDocument,
+} from 'waypost/documents'
 import {
   useChannel,
   useContent,
