@@ -144,6 +144,8 @@ export async function bundleClient({
     cwd: root,
     input: entries,
     platform: 'browser',
+    // An entry point keeps its 'use client', which a test of waypost/react checks.
+    checks: { moduleLevelDirective: false },
     external: isPage ? /^node:/ : isPackageImport,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
