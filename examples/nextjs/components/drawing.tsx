@@ -73,8 +73,8 @@ function bindShapes(api: ExcalidrawImperativeAPI, shapes: Y.Map<Shape>): () => v
   // before that. Shapes may have arrived in the meantime.
   let hasLoaded = false
 
-  const stopListening = api.onChange((elements) => {
-    for (const shape of elements) {
+  const stopListening = api.onChange(() => {
+    for (const shape of api.getSceneElementsIncludingDeleted()) {
       if (isNewer(shape, shapes.get(shape.id))) {
         shapes.set(shape.id, structuredClone(shape))
       }
