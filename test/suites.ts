@@ -134,6 +134,7 @@ const INTEGRATION = [
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',
+  'server/login.browser',
 ]
 
 const WITH_CHROMIUM = [

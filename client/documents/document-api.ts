@@ -65,7 +65,10 @@ export function getApplicationDocument(handle: object, caller: string): Applicat
   return document
 }
 
-export function createRoomDocument(room: Room, options: DocumentOptions): RoomDocument {
+export function createRoomDocument<Presence extends object>(
+  room: Room<Presence>,
+  options: DocumentOptions,
+): RoomDocument<Presence> {
   const { waypost, name, password } = getOpenRoom(room, 'openDocument')
   const settings = checkSettings('openDocument', options)
   const target = { room: name, password }

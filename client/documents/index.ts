@@ -100,7 +100,7 @@ export function openDocument<Presence extends object = DeclaredPresence>(
   room: Room<Presence>,
   options: DocumentOptions = {},
 ): RoomDocument<Presence> {
-  return createRoomDocument(room as Room, options) as RoomDocument as RoomDocument<Presence>
+  return createRoomDocument(room, options)
 }
 
 /**

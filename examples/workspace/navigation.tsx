@@ -1,6 +1,7 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room } from 'waypost'
+import type { MailHistory } from 'waypost/documents'
 import { useDocuments, usePeople, useStatus, useValue, useWaypost } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
@@ -12,7 +13,7 @@ interface Props {
   me: string
   room: Room
   documents: ReturnType<typeof usePages>
-  unread: ReadonlyMap<string, number> | undefined
+  unread: MailHistory['unread'] | undefined
   /** The number of files that wait to be accepted. */
   offers: number
 }

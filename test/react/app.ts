@@ -8,9 +8,11 @@ import {
   type ReactNode,
   StrictMode,
   Suspense,
+  use,
+  useEffect,
   useState,
 } from 'react'
-import { createRoot, type Root } from 'react-dom/client'
+import { createRoot, hydrateRoot, type Root } from 'react-dom/client'
 import { hostMap } from '../../client/documents/index.ts'
 import {
   useChannel,
@@ -217,7 +219,29 @@ export function mountRivals({ edge, room }: AppOptions): void {
   render(withClient(edge, h(Rivals)))
 }
 
-/** Every error that `Boundary` has caught. Each attempt to open a document has its own. */
+/** Hydrates a server's HTML, of which one part has to wait until the room has been joined. */
+export function hydrateLate({ edge, room }: AppOptions): void {
+  const joining = Promise.withResolvers<void>()
+
+  function Early() {
+    const { ready } = useRoom(room)
+    useEffect(() => void ready.then(() => joining.resolve()), [ready])
+    return null
+  }
+
+  function Late() {
+    use(joining.promise)
+    return h('p', { id: 'late' }, useRoom(room).state)
+  }
+
+  const container = document.body.appendChild(document.createElement('div'))
+  container.innerHTML = '<!--$--><p id="late">loading</p><!--/$-->'
+
+  const page = withClient(edge, h(Early), h(Suspense, null, h(Late)))
+  hydrateRoot(container, page, { onRecoverableError: (error) => caught.add(error as object) })
+}
+
+/** Every error that React has caught. Each attempt to open a document has its own. */
 export const caught = new Set<object>()
 
 /** Shows the code of an error. A click mounts the children again. */

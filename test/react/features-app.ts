@@ -126,7 +126,8 @@ function Member({ name }: Props) {
   const ofRoom = hooks.useDocument(room, { suspend: false })
   const board = hooks.usePrivateDocument(name, { suspend: false }) ?? ofRoom
 
-  const outcome = (handle?: Pick<Handle, 'state' | 'error'>) => handle?.error?.code ?? handle?.state
+  const outcome = (handle?: Pick<Handle, 'state' | 'error'>): string | undefined =>
+    handle?.error?.code ?? handle?.state
   const text =
     waypost.error?.code ??
     `${waypost.claims?.role}, room: ${outcome(room)}, board: ${outcome(board)} ${board?.role}`

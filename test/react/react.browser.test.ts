@@ -190,6 +190,15 @@ describe('components in a room', () => {
     }
   })
 
+  it("match the server's HTML, even if they hydrate after the room has been joined", async () => {
+    const page = await openPage()
+    const options = { edge: edge.url, room: newRoom(), name: '' }
+    await page.evaluate((options) => app.hydrateLate(options), options)
+
+    await shows(page, 'late', 'online')
+    expect(await page.evaluate(() => [...app.caught].map(String))).toEqual([])
+  })
+
   it('keep trying to join while the edge is down, and succeed once it is back', async () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())

@@ -96,7 +96,8 @@ export function roomOfAnyKind(game: ReadyRoom<Player>, nameOf: (peer: Peer) => s
   expectTypeOf(game.everyone.map(({ isSelf }) => isSelf)).toEqualTypeOf<boolean[]>()
   expectTypeOf(game.host.presence.score).toEqualTypeOf<number | undefined>()
 
-  return game
+  const room: Room<Player> = game
+  return room
 }
 
 export function plainErrors(waypost: Waypost, room: Room): void {
