@@ -205,8 +205,8 @@ export interface SharedDocument extends Handle {
    * once the edge has stored it. Members and roles do not change. This is an edit like any other,
    * so after a timeout it stays on the device and is sent later.
    *
-   * @throws {WaypostError} `not-allowed` unless this client is an admin, or the document's `error`
-   * if it cannot be saved.
+   * @throws {WaypostError} `not-allowed` unless this client is an admin, or a writer of a room's
+   * document. Otherwise the document's `error`, if it cannot be saved.
    * @example
    * await notes.restore(await notes.versionAt(new Date('2027-03-01T09:00')))
    */
@@ -231,7 +231,7 @@ export interface SharedDocument extends Handle {
     ((event: 'status', listener: DocumentEvents['status'], options?: ListenerOptions) => () => void)
 }
 
-/** An earlier version of a shared document, as returned by `versionAt()`. */
+/** An earlier version of a shared document, from `versionAt()` or from a snapshot of your own. */
 export interface DocumentVersion {
   /** A separate `Y.Doc` with the content of that time. It is not synced. */
   readonly doc: Doc

@@ -13,6 +13,8 @@ import { applyUpdates } from './updates.ts'
 export interface VersionedDocument {
   readonly doc: Doc
   readonly role: Role | undefined
+  /** The room that the document belongs to, if any. */
+  readonly room: string | undefined
   /** True while the document is connected, and has read everything that the edge has. */
   readonly synced: boolean
   syncEdits(limits: CallOptions): Promise<void>
@@ -64,15 +66,17 @@ export async function restoreVersion(
   options?: CallOptions,
 ): Promise<void> {
   if (!(version?.doc instanceof Doc)) {
-    throw new TypeError('restore: expected a version from `versionAt()`')
+    throw new TypeError('restore: expected a version whose `doc` is a Y.Doc')
   }
 
   const replaceContent = async (limits: CallOptions) => {
     // The edit can delete only the content that this client has read.
     await document.syncEdits(limits)
 
-    if (document.role !== 'admin') {
-      throw new WaypostError('not-allowed', 'only an admin can restore an earlier version', {
+    // The only admin of a room's document is the application's server, so its writers may restore.
+    const neededRole = document.room === undefined ? 'admin' : 'write'
+    if (document.role !== neededRole && document.role !== 'admin') {
+      throw new WaypostError('not-allowed', `restoring a version needs the role '${neededRole}'`, {
         hint: 'Check `document.role` first.',
       })
     }
