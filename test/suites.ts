@@ -94,6 +94,7 @@ const INTEGRATION = [
   'project/{repository/test-runner,cli/turn-setup}.client',
   'core/streams/streams.client',
   'dag/dag.client',
+  'recipes/named-versions.client',
   'project/features/object-calls.client',
 
   // The way from a clone or the package to a running app.

@@ -48,9 +48,10 @@ export const WELCOME: Experiment = {
   title: 'Two real clients in one room',
   explanation:
     'A room is where people who are online find each other, to share messages and cursors.',
-  code: ({ edge, room }) => `// Paste this into your browser’s console to join them.
-const { connect } = await import('${edge}/waypost.js')
-const room = await connect('${edge}').join('${room}', { presence: { name: 'You' } })
+  code: ({ edge, room, password }) => `// Paste this into your browser’s console to join them.
+const { createClient } = await import('${edge}/waypost.js')
+const waypost = createClient({ edge: '${edge}' })
+const room = waypost.room('${room}', { password: '${password}', presence: { name: 'You' } })
 await room.channel('chat').send('Hello from the console')`,
 
   async script(stage, story) {
@@ -115,7 +116,7 @@ const CUT_EDGE: Experiment = {
   outage: 'edge',
   code: () => `import { openDocument } from 'waypost/documents'
 
-const notes = await openDocument(waypost, 'notes', { password })
+const notes = openDocument(room)
 notes.doc.getText('notes').insert(0, 'a compass')
 notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
 
@@ -125,7 +126,7 @@ notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
     await story.step('Waiting for a direct connection', async () => {
       await story.until(() => isDirect(stage))
       stage.devices.cut('edge')
-      await story.until(() => ada.room.state !== 'connected' && bob.room.state !== 'connected')
+      await story.until(() => ada.room.state !== 'online' && bob.room.state !== 'online')
 
       return 'Neither Ada nor Bob can reach the edge.'
     })
@@ -154,11 +155,11 @@ const TAKE_OFFLINE: Experiment = {
   explanation:
     'A mailbox at the edge keeps encrypted messages for someone who is offline, until they come back.',
   outage: 'bob',
-  code: () => `import { connect } from 'waypost'
-import { mail } from 'waypost/mail'
+  code: () => `import { openMail } from 'waypost/mail'
 
-const waypost = await connect(edge, { identity: 'ada', features: [mail] })
-await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
+const waypost = createClient({ edge, identity: 'ada' })
+const mail = openMail(waypost).channel('mail')
+await mail.send('The bus leaves at 8:15.', { to: bobId })`,
 
   async script(stage, story) {
     const { ada, bob } = stage
@@ -263,11 +264,11 @@ export const ADD_PEERS: Experiment = {
   title: 'Add more peers',
   effect: { isPresent: ({ guests }) => guests.areInvited, undo: ({ guests }) => guests.remove() },
   isShownAtEdge: true,
-  explanation:
-    'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
-  code: ({ room }) => `import { connect } from 'waypost'
+  explanation: 'Everyone who joins a room sees who else is there, and gets connected to them.',
+  code: ({ room }) => `import { createClient } from 'waypost'
 
-const room = await connect(edge).join('${room}', { presence: { name: 'Cleo' } })
+const waypost = createClient({ edge })
+const room = waypost.room('${room}', { password, presence: { name: 'Cleo' } })
 room.on('join', (peer) => show(peer.presence.name))`,
 
   async script(stage, story) {
@@ -302,7 +303,7 @@ export const SEVERAL_OUTAGES: Experiment = {
   explanation:
     'While two people cannot reach each other, their edits and messages wait, and none is lost.',
   code: () => `// Your code does not change. The client reconnects and catches up by itself.
-room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected'`,
+room.on('state', (state) => show(state)) // 'offline', and later 'online'`,
 
   async script(stage, story) {
     const { ada, bob } = stage

@@ -24,8 +24,8 @@ export function Page({ isVisible }: PageProps) {
 
   // The dashboard's header shows the edge's health. Ada notices a real outage long before its next
   // poll would, so we refresh it whenever she loses or regains her connection.
-  const isAdaReconnecting = stage?.ada.room.state === 'reconnecting'
-  useLayoutEffect(checkHealth, [isAdaReconnecting])
+  const isAdaOffline = stage?.ada.room.state === 'offline'
+  useLayoutEffect(checkHealth, [isAdaOffline])
 
   // A phone cannot show everything at once, so we scroll to the effect of each click on a switch.
   // The effect depends on `story`, because that is new even if the same switch is clicked again.

@@ -232,6 +232,6 @@ export class Playground {
 function isConnected({ ada, bob }: Stage): boolean {
   return [ada, bob].every(
     ({ room, friend, notes }) =>
-      room.state === 'connected' && friend && notes.shared.state === 'connected',
+      room.state === 'online' && friend && notes.shared.state === 'online',
   )
 }

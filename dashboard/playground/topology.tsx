@@ -17,7 +17,7 @@ const GUEST_PLACES = [
   { x: 310, y: 140 },
 ]
 
-export const reachesEdge = (user: User | undefined) => user?.room.state === 'connected'
+export const reachesEdge = (user: User | undefined) => user?.room.state === 'online'
 
 /** Draws the users and their wires. The stylesheet colours each wire by its `data-wire`. */
 export function TopologyDiagram({ stage }: { stage: Stage | undefined }) {

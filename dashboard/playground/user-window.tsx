@@ -57,7 +57,7 @@ function describeConnection(user: User | undefined): Label {
     return { tone: 'quiet', text: 'Not connected' }
   }
 
-  if (user.room.state === 'connected') {
+  if (user.room.state === 'online') {
     return { tone: 'good', text: 'Online' }
   }
 
@@ -114,7 +114,7 @@ function describeSaving({ notes, room }: User): string {
     return 'Saved at the edge'
   }
 
-  return saved === 'device' && room.state !== 'connected' ? 'Saved on this device' : 'Saving…'
+  return saved === 'device' && room.state !== 'online' ? 'Saved on this device' : 'Saving…'
 }
 
 /** A run is a stretch of text with a single author. */

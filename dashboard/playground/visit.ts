@@ -1,33 +1,31 @@
-// Keeps the playground's visitors apart. Each browser has one room, one document and two identities
+// Keeps the playground's visitors apart. Each browser has one room with its document, and two identities
 // (the users Ada and Bob). It uses them again on every visit, so reloading the page stores nothing
 // new here or at the edge.
 
 export interface Visit {
   readonly edge: string
   readonly room: string
-  /** The password of the shared notes. */
+  /** The room's password, from which its document gets its key. */
   readonly password: string
 }
 
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '[::1]']
 
 export function loadVisit(): Visit {
-  // A local edge has one visitor, so its room can have the name that the README's sample joins.
+  // A local edge has one visitor, so the README's sample can know its room's name and password.
   const isLocal = LOCAL_HOSTS.includes(location.hostname)
 
   return {
     edge: new URL('.', location.href).href.replace(/\/$/, ''),
     room: isLocal ? 'playground' : `playground-${loadSecret('room')}`,
-    password: loadSecret('password'),
+    password: isLocal ? 'playground' : loadSecret('password'),
   }
 }
 
 /** Returns this browser's random value of that name, which is created on the first visit. */
 function loadSecret(name: string): string {
   const key = `waypost-playground-${name}`
-  const random = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36))
-
-  const secret = localStorage.getItem(key) ?? random.join('')
+  const secret = localStorage.getItem(key) ?? crypto.randomUUID()
   localStorage.setItem(key, secret)
   return secret
 }

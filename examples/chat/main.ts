@@ -1,14 +1,13 @@
 // A chat with typing indicators and reactions. Everyone who opens this page is in the same room.
-import { connect } from 'waypost'
+import { createClient } from 'waypost'
 import {
   $,
   avatar,
   copyLink,
   el,
-  fail,
   guestName,
   lookOf,
-  showPeople,
+  showPeopleIn,
   showStatus,
 } from '../shared/ui.ts'
 
@@ -19,25 +18,21 @@ nameInput.value = guestName()
 $('#invite').onclick = copyLink
 $('#deploy-hint').hidden = import.meta.env.PROD
 
-// Join a room. After a lost connection, the client rejoins by itself.
-const room = await connect('/edge')
-  .join('lobby', { presence: { name: nameInput.value, isTyping: false } })
-  .catch(fail)
+// The room is usable at once. It keeps trying to join through any outage, and `state` says how it
+// is doing.
+const waypost = createClient({ edge: '/edge' })
+const room = waypost.room('lobby', { presence: { name: nameInput.value, isTyping: false } })
 room.on('state', showStatus)
-showStatus(room.state)
+showPeopleIn(room)
 $<HTMLFieldSetElement>('fieldset').disabled = false
 
 // Presence is the state that each peer shows to the others.
 nameInput.oninput = () => room.updatePresence({ name: nameInput.value })
 textInput.oninput = () => room.updatePresence({ isTyping: textInput.value !== '' })
-room.on('change', showPresence)
-showPresence()
-
-function showPresence() {
-  showPeople(room.everyone.map(({ presence }) => presence.name))
+room.on('change', () => {
   const typist = room.peers.find(({ presence }) => presence.isTyping)
   $('#typing').textContent = typist ? `${lookOf(typist.presence.name).name} is typing…` : ''
-}
+})
 
 // A channel carries messages to everyone else in the room.
 const chat = room.channel<string>('chat')

@@ -54,26 +54,26 @@ function nextRound(room: Room<Presence>, game: Game | undefined): Game {
   }
 }
 
-export function useGame(room: Room<Presence> | undefined): Game | undefined {
+export function useGame(room: Room<Presence>): Game | undefined {
   const [game, setGame] = useState<Game>()
   const host = useHost(room)
-  const channel = room?.channel<Game>('game')
+  const channel = room.channel<Game>('game')
 
   // Any player can send on the channel, and so can a host that does not know that it was replaced.
   useListener(channel, 'message', (received, { from }) => {
-    if (from.connectionId === room?.host.connectionId) {
+    if (from.connectionId === room.host?.connectionId) {
       setGame(received)
     }
   })
 
   useListener(room, 'join', (peer) => {
     if (host?.isSelf && game !== undefined) {
-      channel?.send(game, { to: peer }).catch(console.warn)
+      channel.send(game, { to: peer }).catch(console.warn)
     }
   })
 
   useEffect(() => {
-    if (room === undefined || !host?.isSelf) {
+    if (!host?.isSelf) {
       return
     }
 
@@ -83,7 +83,7 @@ export function useGame(room: Room<Presence> | undefined): Game | undefined {
       () => {
         const next = nextRound(room, game)
         setGame(next)
-        channel?.send(next).catch(console.warn)
+        channel.send(next).catch(console.warn)
       },
       Math.max(0, remainingMs),
     )

@@ -4,8 +4,8 @@
 // movement.
 import { type CSSProperties, type PointerEvent, StrictMode, useMemo, useRef } from 'react'
 import { createRoot } from 'react-dom/client'
-import { connect, type Room } from 'waypost'
-import { useHost, usePeers, usePresence, useRoom, useSelf } from 'waypost/react'
+import type { Room } from 'waypost'
+import { useHost, usePeers, usePresence, useRoom, useSelf, WaypostProvider } from 'waypost/react'
 import { Header } from '../shared/header.tsx'
 import { $, guestName, lookOf } from '../shared/ui.ts'
 import { DISHES, dishAt, type Game, type Presence, ROUND_MS, useGame } from './game.ts'
@@ -13,14 +13,13 @@ import { DISHES, dishAt, type Game, type Presence, ROUND_MS, useGame } from './g
 /** A longer list of scores would leave no room for the board on a phone. */
 const LEADERS_SHOWN = 4
 
-const waypost = connect('/edge')
 const name = guestName()
 
 function Cursors() {
-  const [room, status] = useRoom<Presence>(waypost, 'lunch', { presence: { name } })
+  const room = useRoom<Presence>('lunch', { presence: { name } })
   const [me, updatePresence] = usePresence(room)
   const peers = usePeers(room)
-  const everyone = [{ name, ...me }, ...peers.map((peer) => peer.presence)]
+  const everyone = [me, ...peers.map((peer) => peer.presence)]
   const pointingAt = (dish: number) => everyone.filter((each) => dishAt(each) === dish).length
   const game = useGame(room)
   const myDish = dishAt(me)
@@ -43,7 +42,7 @@ function Cursors() {
 
   return (
     <>
-      <Header title="Cursors" names={everyone.map(({ name }) => name)} status={status} />
+      <Header title="Cursors" names={everyone.map(({ name }) => name)} room={room} />
       <main className="card" onPointerMove={move} onPointerDown={move} onPointerLeave={leave}>
         <h2>{game ? `${DISHES[game.order]?.label}, please!` : 'Waiting for an order…'}</h2>
         <p className="muted">
@@ -51,7 +50,7 @@ function Cursors() {
           {peers.length > 0 ? 'Point at it to score.' : 'Open a second window to play.'}
         </p>
         <div className="countdown">
-          {room && game && <Countdown key={game.endsAt} room={room} game={game} />}
+          {game && <Countdown key={game.endsAt} room={room} game={game} />}
         </div>
         <div className="stage">
           <div className="board" ref={board}>
@@ -89,7 +88,7 @@ function Countdown({ room, game }: { room: Room<Presence>; game: Game }) {
   return <div style={style} />
 }
 
-function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game | undefined }) {
+function Scores({ room, game }: { room: Room<Presence>; game: Game | undefined }) {
   const self = useSelf(room)
   const host = useHost(room)
   const peers = usePeers(room)
@@ -139,6 +138,8 @@ function Cursor({ name, cursor }: Partial<Presence>) {
 
 createRoot($('#root')).render(
   <StrictMode>
-    <Cursors />
+    <WaypostProvider edge="/edge">
+      <Cursors />
+    </WaypostProvider>
   </StrictMode>,
 )

@@ -4,16 +4,15 @@ import { Editor } from '@tiptap/core'
 import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
-import { connect } from 'waypost'
+import { createClient } from 'waypost'
 import { getAwareness, openDocument } from 'waypost/documents'
 import {
   $,
   copyLink,
-  fail,
   guestName,
   lookOf,
   secretInUrl,
-  showPeople,
+  showPeopleIn,
   showStatus,
 } from '../shared/ui.ts'
 
@@ -21,13 +20,13 @@ const SAVED = { memory: 'Saving…', device: 'Saved on this device', edge: 'Save
 const password = secretInUrl() // Browsers never send the part after the # to a server.
 $('#invite').onclick = copyLink
 
-// Everyone who uses this browser shares this identity. With logins, pass
-// `{ name: user.id, secret }` instead.
-const connecting = connect('/edge', { identity: 'guest' })
-
-// After a reload, this resolves with the stored text while the client is still starting.
+// The identity lets this browser store the text. An app with logins passes `auth` instead.
+const waypost = createClient({ edge: '/edge', identity: 'guest' })
 const name = guestName()
-const notes = await openDocument(connecting, 'notes', { password, presence: { name } }).catch(fail)
+const room = waypost.room('notes', { password, presence: { name } })
+
+// The editor can bind to the document at once. The text then arrives from this device or the edge.
+const notes = openDocument(room)
 
 const editor = new Editor({
   element: $('#editor'),
@@ -53,15 +52,14 @@ for (const [format, toggle] of Object.entries(FORMATS)) {
 $<HTMLFieldSetElement>('fieldset').disabled = false
 
 function render() {
-  showStatus(notes.state, notes.error)
-  showPeople([name, ...notes.peers.map((peer) => peer.presence.name)])
-  $('#saved').textContent = SAVED[notes.saved]
+  showStatus(room.state, notes.error ?? room.error)
+  const isOpening = notes.state === 'loading' && notes.saved === 'edge'
+  $('#saved').textContent = isOpening ? 'Opening…' : SAVED[notes.saved]
 }
+room.on('state', render)
 notes.on('state', render)
 notes.on('status', render)
-notes.on('join', render)
-notes.on('leave', render)
-render()
+showPeopleIn(room)
 
 // The browser asks before it closes a page that has the only copy of an edit.
 addEventListener('beforeunload', (event) => {

@@ -1,39 +1,35 @@
 // A file drop. Files go from this tab to everyone who opens its link, and no server stores them.
 import { renderSVG } from 'uqr'
-import { connect, type Peer, type Transfer } from 'waypost'
+import { createClient, type Peer, type Transfer } from 'waypost'
 import {
   $,
   copyLink,
   el,
-  fail,
   guestName,
   lookOf,
   secretInUrl,
-  showPeople,
+  showPeopleIn,
   showStatus,
 } from '../shared/ui.ts'
 
-// The edge sees the room's name, but never the whole password. Passwords need HTTPS, which
-// `npx waypost dev --host` lacks.
 const secret = secretInUrl()
-const roomName = `drop-${secret.slice(0, 16)}`
-const password = isSecureContext ? secret : undefined
-
 $<HTMLImageElement>('#qr').src =
   `data:image/svg+xml,${encodeURIComponent(renderSVG(location.href, { border: 3 }))}`
 $<HTMLInputElement>('#link').value = location.href
 $('#local').hidden = location.hostname !== 'localhost'
 $('#invite').onclick = copyLink
 
-const room = await connect('/edge')
-  .join(roomName, { password, presence: { name: guestName() } })
-  .catch(fail)
-const files = room.channel('files')
-const showRoom = () => showPeople(room.everyone.map(({ presence }) => presence.name))
-room.on('change', showRoom)
+// The edge never sees a password. But passwords need HTTPS, which `npx waypost dev --host` lacks,
+// so there the secret becomes the room's name.
+const waypost = createClient({ edge: '/edge' })
+const presence = { name: guestName() }
+const room = isSecureContext
+  ? waypost.room('drop', { password: secret, presence })
+  : waypost.room(`drop-${secret}`, { presence })
 room.on('state', showStatus)
-showStatus(room.state)
-showRoom()
+showPeopleIn(room)
+
+const files = room.channel('files')
 
 /** Sends a file to everyone who is here, and to everyone who comes later. */
 function share(file: File) {

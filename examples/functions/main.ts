@@ -1,7 +1,7 @@
 // A page that uses the edge and its own server functions (functions.ts). Once it is deployed, it
 // also starts without a network.
-import { connect } from 'waypost'
-import { $, el, fail, guestName, showError, showPeople, showStatus } from '../shared/ui.ts'
+import { createClient } from 'waypost'
+import { $, el, guestName, showError, showPeopleIn, showStatus } from '../shared/ui.ts'
 
 // `npx waypost deploy` writes sw.js.
 if (import.meta.env.PROD) {
@@ -38,13 +38,8 @@ const image = $<HTMLInputElement>('#image')
 $('#login').onclick = () => logIn().catch(showError)
 $('#choose').onclick = () => image.click()
 image.onchange = () => image.files?.[0] && resize(image.files[0]).catch(showError)
-showPeople([guestName()])
 
-const room = await connect('/edge')
-  .join('visitors', { presence: { name: guestName() } })
-  .catch(fail)
-const showRoom = () => showPeople(room.everyone.map(({ presence }) => presence.name))
-room.on('change', showRoom)
+const waypost = createClient({ edge: '/edge' })
+const room = waypost.room('visitors', { presence: { name: guestName() } })
 room.on('state', showStatus)
-showStatus(room.state)
-showRoom()
+showPeopleIn(room)

@@ -1,24 +1,31 @@
 // Shows the visitors from your country. Your own Worker (worker.ts) chooses the room.
-import { connect } from 'waypost'
-import { $, avatar, fail, guestName, showStatus } from '../shared/ui.ts'
+import { createClient } from 'waypost'
+import { $, avatar, guestName, showStatus } from '../shared/ui.ts'
 
-const response = await fetch('/api/room').catch(fail)
-if (!response.ok) {
-  fail(new Error(`The Worker answered with status ${response.status}.`))
+const waypost = createClient({ edge: '/edge' })
+
+async function fetchRoomName(): Promise<string> {
+  const response = await fetch('/api/room')
+  if (!response.ok) {
+    throw new Error(`The Worker answered with status ${response.status}.`)
+  }
+
+  return (await response.json()).name
 }
-const roomName: string = (await response.json()).name
-$('#room').textContent = roomName
 
-const room = await connect('/edge')
-  .join(roomName, { presence: { name: guestName() } })
-  .catch(fail)
+function showVisitors(roomName: string) {
+  const room = waypost.room(roomName, { presence: { name: guestName() } })
+  $('#room').textContent = roomName
 
-function render() {
-  const { everyone } = room
-  showStatus(room.state, room.error)
-  $('#faces').replaceChildren(...everyone.slice(0, 20).map(({ presence }) => avatar(presence.name)))
-  $('#count').textContent =
-    everyone.length === 1 ? 'Only you are here' : `${everyone.length} people are here`
+  room.on('state', showStatus)
+  room.on('change', () => {
+    const { everyone } = room
+    $('#faces').replaceChildren(
+      ...everyone.slice(0, 20).map(({ presence }) => avatar(presence.name)),
+    )
+    $('#count').textContent =
+      everyone.length > 1 ? `${everyone.length} people are here` : 'Only you are here'
+  })
 }
-room.on('change', render)
-render()
+
+fetchRoomName().then(showVisitors, (error) => showStatus('closed', error))

@@ -1,16 +1,15 @@
 // An auction with two connections: bids go to the PartyKit server in worker.ts, and the chat goes
 // from peer to peer.
 import { PartySocket } from 'partysocket'
-import { connect } from 'waypost'
+import { createClient } from 'waypost'
 import {
   $,
   avatar,
   el,
-  fail,
   guestName,
   lookOf,
   showError,
-  showPeople,
+  showPeopleIn,
   showStatus,
 } from '../shared/ui.ts'
 import type { Standing } from './bid.ts'
@@ -43,7 +42,10 @@ auction.onclose = () => {
 onSubmit('#bid', (amount) => auction.send(JSON.stringify({ name, amount: Number(amount) })))
 
 // The chat is a Waypost room.
-const room = await connect('/edge').join('painting', { presence: { name } }).catch(fail)
+const room = createClient({ edge: '/edge' }).room('painting', { presence: { name } })
+room.on('state', showStatus)
+showPeopleIn(room)
+
 const chat = room.channel<string>('chat')
 chat.on('message', (text, { from }) => showMessage(lookOf(from.presence.name).name, text))
 onSubmit('#chat', (text) => {
@@ -55,9 +57,3 @@ $<HTMLButtonElement>('#chat button').disabled = false
 function showMessage(from: string, text: string, className = 'message') {
   $('#messages').append(el('li', className, avatar(from), el('small', '', from), el('p', '', text)))
 }
-
-const showRoom = () => showPeople(room.everyone.map(({ presence }) => presence.name))
-room.on('change', showRoom)
-room.on('state', showStatus)
-showStatus(room.state)
-showRoom()

@@ -1,19 +1,22 @@
 // A public note in the DHT. Its text is stored under its hash, and a name that only its author can
 // update points to the latest hash. Readers verify both, so they need not trust the edge.
-import { connect, WaypostError } from 'waypost'
+import { createClient, hasErrorCode } from 'waypost'
 import { openDht } from 'waypost/dht'
-import { $, copyLink, fail, showError, showStatus } from '../shared/ui.ts'
+import { $, copyLink, showError, showStatus } from '../shared/ui.ts'
 
 const NAME = 'note'
+const RETRY_MS = 5_000
 
 // A name belongs to an identity, so this browser keeps its own for the next visit.
-const waypost = await connect('/edge', { identity: 'author' }).catch(fail)
-const dht = await openDht(waypost).catch(fail)
-dht.on('state', showStatus)
-showStatus(dht.state)
+const waypost = createClient({ edge: '/edge', identity: 'author' })
+waypost.on('state', showStatus)
+
+// Neither of these needs the edge.
+const { id } = await waypost.ready
+const dht = await openDht(waypost)
 
 // The link names the author, whose id is all that a reader needs.
-const author = location.hash.slice(1) || waypost.id
+const author = location.hash.slice(1) || id
 history.replaceState(null, '', `#${author}`)
 window.onhashchange = () => location.reload()
 $<HTMLInputElement>('#link').value = location.href
@@ -37,7 +40,7 @@ function showNote(text: string, cid: string) {
   $('article').hidden = false
 }
 
-const isOwn = author === waypost.id
+const isOwn = author === id
 $('#own').hidden = isOwn
 $('form').hidden = !isOwn
 $('form').onsubmit = async (event) => {
@@ -49,10 +52,19 @@ $('form').onsubmit = async (event) => {
   Object.assign(button, { disabled: false, textContent: 'Publish' })
 }
 
-await read().catch((error) => {
-  if (error instanceof WaypostError && error.code === 'not-found') {
-    $('#missing').hidden = isOwn
-  } else {
-    showError(error)
-  }
-})
+// Unlike a room, a call of the DHT gives up during an outage, so we repeat it.
+function keepReading() {
+  read().then(
+    () => showError(),
+    (error) => {
+      const isMissing = hasErrorCode(error, 'not-found')
+      $('#missing').hidden = isOwn || !isMissing
+      showError(isMissing ? undefined : error)
+
+      if (!isMissing) {
+        setTimeout(keepReading, RETRY_MS)
+      }
+    },
+  )
+}
+keepReading()

@@ -1,22 +1,22 @@
 // The top of a React page: the connection status, the people in the room, and any error.
-import type { HandleStatus } from 'waypost/react'
+import type { Handle } from 'waypost'
 import { copyLink, lookOf, STATUS } from './ui.ts'
 
 export function Header({
   title,
   names,
-  status,
+  room,
 }: {
   title: string
   names: unknown[]
-  status: HandleStatus
+  room: Pick<Handle, 'state' | 'error'>
 }) {
   return (
     <>
       <header className="bar">
         <h1 className="brand">{title}</h1>
-        <span className={`status ${status.state}`} role="status">
-          {STATUS[status.state]}
+        <span className={`status ${room.state}`} role="status">
+          {STATUS[room.state]}
         </span>
         <div id="people" className="people">
           {names.slice(0, 4).map((name, index) => (
@@ -29,12 +29,14 @@ export function Header({
           Invite
         </button>
       </header>
-      {status.error && (
+      {room.error && (
         <p className="notice row" role="alert">
-          <span className="grow sentence">{status.error.message}</span>
-          <button type="button" onClick={status.retry}>
-            Try again
-          </button>
+          <span className="grow sentence">{room.error.message}</span>
+          {room.state === 'closed' && (
+            <button type="button" onClick={() => location.reload()}>
+              Reload
+            </button>
+          )}
         </p>
       )}
     </>

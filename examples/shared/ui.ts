@@ -1,6 +1,6 @@
 // Small helpers for the page: guest names, avatars, the connection status and the invite button.
 // None of them touches the network.
-import type { HandleState } from 'waypost'
+import type { HandleState, Room } from 'waypost'
 
 /** Returns the element that matches a selector, and throws if there is none. */
 export function $<Type extends Element = HTMLElement>(
@@ -84,37 +84,42 @@ export function avatar(given: unknown): HTMLElement {
   return element
 }
 
-export function showPeople(names: unknown[]): void {
-  $('#people').replaceChildren(
-    ...names.slice(0, 4).map(avatar),
-    el('small', '', `${names.length} here`),
-  )
+/** Keeps the list of people up to date. It includes you, also before you have joined. */
+export function showPeopleIn(room: Room<{ name: string }>): void {
+  const render = () => {
+    const presences = [room.presence, ...room.peers.map(({ presence }) => presence)]
+    $('#people').replaceChildren(
+      ...presences.slice(0, 4).map(({ name }) => avatar(name)),
+      el('small', '', `${presences.length} here`),
+    )
+  }
+
+  room.on('change', render)
+  render()
 }
 
 export const STATUS: Record<HandleState, string> = {
-  connecting: 'Connecting…',
-  connected: 'Online',
-  reconnecting: 'Offline',
+  loading: 'Connecting…',
+  online: 'Online',
+  offline: 'Offline',
   closed: 'Disconnected',
 }
 
 export function showStatus(state: HandleState, error?: Error): void {
   Object.assign($('#status'), { className: `status ${state}`, textContent: STATUS[state] })
   showError(error)
+
+  // In any other state, the client keeps trying by itself.
+  if (state === 'closed' && error) {
+    $('#error').append(
+      Object.assign(el('button', '', 'Reload'), { onclick: () => location.reload() }),
+    )
+  }
 }
 
 /** Shows an error above the page. Without one, it clears the previous error. */
 export function showError(error?: Error): void {
-  const reload = Object.assign(el('button', '', 'Reload'), { onclick: () => location.reload() })
-  $('#error').replaceChildren(
-    ...(error ? [el('span', 'grow sentence', error.message), reload] : []),
-  )
-}
-
-/** Shows an error after which the page cannot continue, and throws it again. */
-export function fail(error: Error): never {
-  showStatus('closed', error)
-  throw error
+  $('#error').replaceChildren(...(error ? [el('span', 'grow sentence', error.message)] : []))
 }
 
 /**
@@ -122,8 +127,10 @@ export function fail(error: Error): never {
  * The browser remembers its own secret, so a second tab gets the same one.
  */
 export function secretInUrl(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(20))
-  localStorage.secret ??= Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
+  // A document opens fastest if its password is a UUID, but only secure pages can generate one.
+  localStorage.secret ??= isSecureContext
+    ? crypto.randomUUID()
+    : crypto.getRandomValues(new Uint32Array(4)).join('-')
   history.replaceState(null, '', location.hash || `#${localStorage.secret}`)
   window.onhashchange = () => location.reload()
 

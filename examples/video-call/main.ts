@@ -1,17 +1,16 @@
 // A video call for a few people. Everyone who has the page's link can join.
-import { connect, type Room } from 'waypost'
-import { calls } from 'waypost/calls'
+import { createClient, type Room } from 'waypost'
+import { openCall } from 'waypost/calls'
 import {
   $,
   avatar,
   copyLink,
   el,
-  fail,
   guestName,
   lookOf,
   secretInUrl,
   showError,
-  showPeople,
+  showPeopleIn,
   showStatus,
 } from '../shared/ui.ts'
 
@@ -20,6 +19,11 @@ interface Presence {
   isMuted?: boolean
   isHidden?: boolean
 }
+
+/** Names our own tile, which shows the camera before we have joined. */
+const SELF = 'self'
+
+const waypost = createClient({ edge: '/edge' })
 
 // Each password leads to a room of its own, and the edge never sees it.
 const password = secretInUrl()
@@ -46,33 +50,25 @@ async function join() {
       throw new Error(`The camera or the microphone is not available: ${cause.message}`, { cause })
     })
 
-  showStatus('connecting')
-  const room = await connect('/edge', { features: [calls] })
-    .then((waypost) =>
-      waypost.join<Presence>('call', { password, presence: { name: nameInput.value } }),
-    )
-    .catch((error) => {
-      for (const track of camera.getTracks()) {
-        track.stop()
-      }
+  const room = waypost.room<Presence>('call', { password, presence: { name: nameInput.value } })
+  const call = openCall(room)
+  call.share(camera) // Peers who join later get the stream too.
 
-      return fail(error)
-    })
-
-  room.addMedia(camera) // Peers who join later get the stream too.
-
-  Object.assign($<HTMLVideoElement>('video', tileOf(room.self.connectionId)), {
-    srcObject: camera,
-    muted: true,
-  })
-  room.on('media', (stream, { from }) => {
+  Object.assign($<HTMLVideoElement>('video', tileOf(SELF)), { srcObject: camera, muted: true })
+  call.on('stream', (stream, { from }) => {
     $<HTMLVideoElement>('video', tileOf(from.connectionId)).srcObject = stream
   })
+
   room.on('leave', ({ connectionId }) => tileOf(connectionId).remove())
-
   room.on('change', () => render(room))
-
   room.on('state', showStatus)
+
+  // The camera goes off if the room refuses us.
+  room.signal.addEventListener('abort', () => {
+    for (const track of camera.getTracks()) {
+      track.stop()
+    }
+  })
 
   // A disabled track sends silence or black. Presence tells the others why.
   function update(changes: Partial<Presence>) {
@@ -96,14 +92,15 @@ async function join() {
   }
 
   $('#mute').focus()
-  showStatus(room.state)
+  showStatus(room.state, room.error)
+  showPeopleIn(room)
   render(room)
 }
 
 function render(room: Room<Presence>) {
-  showPeople(room.everyone.map(({ presence }) => presence.name))
+  const self = { connectionId: SELF, presence: room.presence }
 
-  for (const { connectionId, presence } of room.everyone) {
+  for (const { connectionId, presence } of [self, ...room.peers]) {
     const tile = tileOf(connectionId)
     $('.avatar', tile).replaceWith(avatar(presence.name))
     $('video', tile).style.opacity = presence.isHidden ? '0' : '1'

@@ -89,7 +89,7 @@ it("names the demo's peers, and continues its captions while the edge is down", 
   onTestFinished(() => phone.close())
   await narrator.tell(async () => {
     const room = await phone.room('lobby').ready
-    narrator.check(room.state === 'connected', 'the phone is online')
+    narrator.check(room.state === 'online', 'the phone is online')
   })
 
   const tab = await OperatorPage.open(browser, '', tour.url)

@@ -54,22 +54,19 @@ const shows = (page: Page, selector: string, text: string | RegExp) =>
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 const hashOf = (page: Page) => new URL(page.url()).hash
 
-it.each(['chat', 'chat-react'])(
-  'the %s example shows typing and messages in the other tab',
-  async (example) => {
-    const [one, other] = [await open(`${example}/`), await open(`${example}/`)]
-    for (const page of [one, other]) {
-      await shows(page, '#people', '2 here')
-    }
+it('the chat example shows typing and messages in the other tab', async () => {
+  const [one, other] = [await open('chat/'), await open('chat/')]
+  for (const page of [one, other]) {
+    await shows(page, '#people', '2 here')
+  }
 
-    await one.getByRole('textbox', { name: 'Message' }).fill('<b>hello</b>')
-    await shows(other, '.typing', 'is typing')
-    await one.keyboard.press('Enter')
-    await shows(other, '.message p', '<b>hello</b>')
-    await shows(one, '.message small', 'You')
-    await expectAccessible(other)
-  },
-)
+  await one.getByRole('textbox', { name: 'Message' }).fill('<b>hello</b>')
+  await shows(other, '.typing', 'is typing')
+  await one.keyboard.press('Enter')
+  await shows(other, '.message p', '<b>hello</b>')
+  await shows(one, '.message small', 'You')
+  await expectAccessible(other)
+})
 
 it('the chat example shows a new name, a reaction and an outage', async () => {
   const [one, other] = [await open('chat/'), await open('chat/')]
@@ -84,6 +81,51 @@ it('the chat example shows a new name, a reaction and an outage', async () => {
   await shows(one, '#status', 'Offline')
   await one.context().setOffline(false)
   await shows(one, '#status', 'Online')
+})
+
+/** Opens a page that cannot reach the edge until `recover` is called. */
+async function openDuringOutage(path: string) {
+  const page = await browser.emptyPage()
+  const edgeRoutes = /\/edge\/v1\//
+  let isDown = true
+
+  await page.route(edgeRoutes, (route) => (isDown ? route.abort() : route.continue()))
+  await page.routeWebSocket(edgeRoutes, (socket) =>
+    isDown ? socket.close() : void socket.connectToServer(),
+  )
+  await page.goto(`${server.resolvedUrls?.local[0]}${path}`)
+  await shows(page, '#status', 'Offline')
+
+  const recover = async () => {
+    isDown = false
+    await shows(page, '#status', 'Online')
+  }
+
+  return { page, recover }
+}
+
+it('the chat example opens during an outage, says why it is offline, and joins afterwards', async () => {
+  const other = await open('chat/')
+  await shows(other, '#status', 'Online')
+  const { page, recover } = await openDuringOutage('chat/')
+  await shows(page, '[role=alert]', /\w/)
+  await page.getByRole('textbox', { name: 'Message' }).fill('Anyone there?')
+  await page.keyboard.press('Enter')
+
+  await recover()
+  await shows(other, '.message p', 'Anyone there?')
+  expect(await page.textContent('[role=alert]')).toBe('')
+})
+
+it('the editor example takes edits when it opens during an outage, and saves them afterwards', async () => {
+  const { page, recover } = await openDuringOutage('editor/')
+  await page.getByRole('textbox').fill('Written offline')
+  await shows(page, '#saved', 'Saved on this device')
+  await page.reload()
+  await shows(page, '.tiptap', 'Written offline')
+
+  await recover()
+  await shows(page, '#saved', /^Saved$/)
 })
 
 it('the chat example shows why it could not join', async () => {

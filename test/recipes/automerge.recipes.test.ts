@@ -28,7 +28,7 @@ afterAll(() => edge?.stop())
 
 async function enter(name: string, url = edge.url, options?: NodeOptions) {
   const waypost = await openClient(url, options)
-  const room = await waypost.join(name)
+  const room = await waypost.room(name).ready
   const errors: Error[] = []
   const adapter = new WaypostAdapter(room, { onError: (error) => void errors.push(error) })
   const repo = new Repo({ peerId: peerIdOf(waypost), network: [adapter] })
@@ -75,7 +75,7 @@ describe('the Automerge adapter', () => {
     ada.adapter.on('message', (message) => message.type === 'request' && requests.push(message))
 
     const mallory = await openClient(closed.url, withAccess({ userId: 'mallory' }))
-    const adapter = new WaypostAdapter(await mallory.join('team'))
+    const adapter = new WaypostAdapter(mallory.room('team'))
     const sent = vi.spyOn(adapter, 'send')
     const impostor = new Repo({ peerId: bob.repo.peerId, network: [adapter] })
     await expect(impostor.find(handle.url)).rejects.toThrow('unavailable')
@@ -151,7 +151,7 @@ describe('the Automerge adapter', () => {
     // fail over to it.
     const { edit, merges } = await share(ada, await enter(ada.room.name, proxy.url))
     proxy.refuse()
-    await expect.poll(() => ada.room.state).toBe('reconnecting')
+    await expect.poll(() => ada.room.state).toBe('offline')
     edit()
     await expect.poll(() => ada.waypost.status().unsent).toBeGreaterThan(0)
     proxy.recover()
@@ -210,7 +210,7 @@ describe('the Automerge adapter', () => {
     const repo = new Repo()
     const { documentId } = repo.create({ title: 'Offline' })
     repo.networkSubsystem.addNetworkAdapter(
-      new WaypostAdapter(await (await openClient(edge.url)).join(ada.room.name)),
+      new WaypostAdapter((await openClient(edge.url)).room(ada.room.name)),
     )
     await expect.poll(() => ada.repo.handles[documentId]?.doc()).toEqual({ title: 'Offline' })
   })

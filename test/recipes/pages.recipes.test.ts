@@ -7,6 +7,7 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { createBackend, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
+import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -22,8 +23,8 @@ const FRAMEWORKS = [
     recipe: 'vue',
     page: `import { createApp, h, ref } from 'vue'
       import Chat from './Chat.vue'
-      import { client } from './use-room'
-      globalThis.client = client
+      import { waypost } from './use-room'
+      globalThis.waypost = waypost
       globalThis.mountChat = (first) => {
         const name = ref(first)
         const app = createApp(() => h(Chat, { roomName: name.value, userName: 'Ada' }))
@@ -40,8 +41,8 @@ const FRAMEWORKS = [
     page: `import { mount, unmount } from 'svelte'
       import { SvelteMap } from 'svelte/reactivity'
       import Chat from './Chat.svelte'
-      import { client } from './live-room.svelte'
-      globalThis.client = client
+      import { waypost } from './live-room.svelte'
+      globalThis.waypost = waypost
       globalThis.mountChat = (first) => {
         const state = new SvelteMap([['name', first]])
         const app = mount(Chat, { target: document.body, props: { get roomName() { return state.get('name') }, userName: 'Ada' } })
@@ -70,14 +71,14 @@ afterEach(async () => {
 })
 afterAll(() => Promise.all([browser?.close(), proxy?.close(), edge?.stop()]))
 
-async function open(url: string): Promise<Page> {
+async function open(url: string, edgeUrl = proxy.url): Promise<Page> {
   const page = await browser.emptyPage()
   page.on('pageerror', (error) => problems.push(error.message))
   page.on(
     'console',
     (line) => /\[(Vue warn|svelte)\]/.test(line.text()) && problems.push(line.text()),
   )
-  await page.addInitScript(`globalThis.edgeUrl = '${proxy.url}'`)
+  await page.addInitScript(`globalThis.edgeUrl = '${edgeUrl}'`)
   await page.clock.install()
   await page.goto(url)
 
@@ -87,6 +88,7 @@ async function open(url: string): Promise<Page> {
 const shows = (page: Page, selector: string, ...texts: unknown[]) =>
   expect.poll(() => page.locator(selector).allTextContents()).toEqual(texts)
 const [STATUS, LOG] = ['[role=status]', '[role=log] p']
+const UNREACHABLE = expect.stringMatching(/could not connect|no answer/)
 
 async function say(page: Page, text: string): Promise<void> {
   await page.getByLabel('Message').fill(text)
@@ -94,7 +96,7 @@ async function say(page: Page, text: string): Promise<void> {
 }
 
 async function roomOf(name: string, url = edge.url) {
-  const room = await (await openClient(url)).join(newRoom(), { presence: { name } })
+  const room = await (await openClient(url)).room(newRoom(), { presence: { name } }).ready
   const received: unknown[] = []
   room.channel('chat').on('message', (text) => void received.push(text))
   const sees = (...names: string[]) =>
@@ -148,19 +150,19 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
     const page = await mount(bob.room.name)
     await Promise.all([bob.sees('Ada'), shows(page, 'li', 'Bob (connected)')])
     proxy.refuse()
-    await shows(page, STATUS, 'reconnecting')
+    await shows(page, STATUS, 'offline')
     await shows(page, 'li', 'Bob (reconnecting)')
     await say(page, 'Back soon')
     const sending = bob.room.channel('chat').send('Ada?')
     proxy.recover()
-    await Promise.all([sending, shows(page, STATUS, 'connected')])
+    await Promise.all([sending, shows(page, STATUS, 'online')])
     await expect
       .poll(async () => (await page.locator(LOG).allTextContents()).sort())
       .toEqual(['Bob: Ada?', 'You: Back soon'])
     expect(bob.received).toEqual(['Back soon'])
 
     proxy.refuse()
-    await shows(page, STATUS, 'reconnecting')
+    await shows(page, STATUS, 'offline')
     await say(page, 'Lost')
     await page.clock.fastForward(31_000)
     await shows(page, `${LOG}:last-of-type`, expect.stringMatching(/^Not confirmed: Lost/))
@@ -170,38 +172,32 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
     const [bob, eve] = [await roomOf('Bob'), await roomOf('Eve')]
     proxy.refuse()
     const page = await mount(eve.room.name)
-    await page.evaluate(`mountChat('${bob.room.name}'); client.then(() => {})`)
-    await shows(page, STATUS, 'connecting', 'connecting')
-    await page.clock.fastForward(10_000)
-    await shows(
-      page,
-      STATUS,
-      expect.stringContaining('no answer'),
-      expect.stringContaining('no answer'),
-    )
+    await page.evaluate(`void mountChat('${bob.room.name}')`)
+    await shows(page, STATUS, UNREACHABLE, UNREACHABLE)
 
     // The first component unmounts between two attempts, and the third one during an attempt.
     await page.evaluate(`chat.unmount(); globalThis.third = mountChat('${eve.room.name}')`)
     await page.evaluate('third.unmount()')
     proxy.recover()
-    await page.clock.fastForward(2_000)
-    await Promise.all([shows(page, STATUS, 'connected'), bob.sees('Ada')])
+    await Promise.all([shows(page, STATUS, 'online'), bob.sees('Ada')])
     expect(eve.room.peers).toEqual([])
   })
 
   it('shows a refusal, joins on request, and notices when its client closes', async () => {
-    // A client cannot be in two rooms of one name.
-    const name = newRoom()
     const page = await open(url)
-    await page.evaluate(`client
-      .then((waypost) => waypost.join('${name}', { password: 'another' }))
-      .then((room) => void (globalThis.otherRoom = room))`)
-    await page.evaluate(`globalThis.chat = mountChat('${name}')`)
-    await shows(page, STATUS, expect.stringContaining('password'))
-    await page.evaluate('otherRoom.close()')
+    let isFull = true
+    const refusal = { code: CLOSE_CODE_BASE + REFUSAL['room-full'], reason: 'room-full' }
+    await page.routeWebSocket(/v1\/rooms/, (socket) =>
+      isFull ? socket.close(refusal) : void socket.connectToServer(),
+    )
+
+    await page.reload()
+    await page.evaluate(`globalThis.chat = mountChat('${newRoom()}')`)
+    await shows(page, STATUS, expect.stringContaining('full'))
+    isFull = false
     await page.getByText('Try again').click()
-    await shows(page, STATUS, 'connected')
-    await page.evaluate('client.then((waypost) => waypost.close())')
+    await shows(page, STATUS, 'online')
+    await page.evaluate('waypost.close()')
     await shows(page, STATUS, 'closed')
     await shows(page, 'button:disabled', 'Send')
   })
@@ -216,23 +212,23 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
       script,
     ])
 
-    expect(stdout).toContain('>connecting<')
+    expect(stdout).toContain('>loading<')
   })
 })
 
-it('a Vue component waits for the login, follows a topic, and unsubscribes', async () => {
+it('a Vue component sends a stranger to the login, follows a topic, and unsubscribes', async () => {
   const secret = crypto.randomUUID()
   const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
   onTestFinished(() => closed.stop())
   const script = `import { createApp } from 'vue'
     import Score from './Score.vue'
-    import { connectUser } from './client'
-    Object.assign(globalThis, { connectUser, app: createApp(Score), edgeUrl: '${closed.url}' })
+    globalThis.app = createApp(Score)
     app.mount(document.body)`
 
   const app = await serveRecipe('vue', script)
   onTestFinished(app.close)
-  const page = await open(app.url)
+  const page = await open('about:blank', closed.url)
+  await page.route('**/login', (route) => route.fulfill({ body: 'Log in' }))
 
   const secrets = { TOKEN_SECRET: secret, IDENTITY_SECRET: crypto.randomUUID() }
   const backend = createBackend(secrets, { edge: closed.url })
@@ -248,12 +244,13 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', asy
     await route.fulfill({ status: response.status, json: await response.json() })
   })
 
-  expect(await page.evaluate('connectUser().catch((error) => error.code)')).toBe('signed-out')
+  await page.goto(app.url, { waitUntil: 'commit' })
+  await page.waitForURL('**/login')
   login = { userId: 'Zoë Lee' }
-  await page.evaluate('connectUser()')
+  await page.goto(app.url)
 
   const bob = await openClient(closed.url, { token: () => createToken(secret, { userId: 'bob' }) })
-  const topic = await openTopic(bob, 'score')
+  const topic = await openTopic(bob, 'score').ready
   await expect.poll(() => topic.size).toBe(2)
   await topic.send('1:0')
   await shows(page, 'output', '1:0')
@@ -284,17 +281,13 @@ describe('the Automerge page', () => {
     }
 
     const eve = await open(url)
-    await shows(eve, 'p', 'connected', expect.stringContaining('Waiting'))
+    await shows(eve, 'p', 'online', expect.stringContaining('Waiting'))
     proxy.refuse()
-
-    // The clock must not jump before the join has derived its key from the password, or the error
-    // would name that step.
-    await Promise.all([ada.waitForEvent('websocket'), ada.goto(url)])
+    await ada.goto(url)
 
     // Automerge delays saving, so the last clicks may not have been stored yet.
     await shows(ada, 'button', expect.stringMatching(/^Clicks: [123]$/))
-    await ada.clock.fastForward(31_000)
-    await shows(ada, 'p', expect.stringMatching(/could not connect|no answer/))
+    await shows(ada, 'p', UNREACHABLE)
     await eve.clock.fastForward(61_000)
     proxy.recover()
     await shows(eve, 'button', await ada.textContent('button'))

@@ -25,7 +25,7 @@ const compilerOptions = {
   verbatimModuleSyntax: true,
   paths: {
     waypost: ['../types/client/index.d.ts'],
-    'waypost/*': ['../types/client/*/index.d.ts'],
+    'waypost/*': ['../types/client/*.d.ts', '../types/client/*/index.d.ts'],
     'waypost/experimental/*': ['../types/client/*/index.d.ts', '../types/client/*.d.ts'],
   },
 }

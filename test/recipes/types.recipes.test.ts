@@ -33,7 +33,9 @@ describe('the compiler', () => {
     run('node_modules/svelte-check/bin/svelte-check', ...options)
   })
 
-  it('accepts the Automerge recipe', () => run(TSC, '-p', 'generated/automerge'))
+  it.each(['automerge', 'named-versions'])('accepts the %s recipe', (name) =>
+    run(TSC, '-p', join('generated', name)),
+  )
 
   it('accepts the tests of the recipes', () => run(TSC, '-p', 'tsconfig.tests.json'))
 })

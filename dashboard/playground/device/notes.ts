@@ -1,12 +1,19 @@
 // The shared notes: a Yjs text that records who wrote what, and where each user's caret is.
 
 import * as Y from 'yjs'
-import type { SharedDocument } from '../../../client/documents/index.ts'
+import type { RoomDocument } from '../../../client/documents/index.ts'
 
 /** A piece of text by one author. The initial text has none. */
 export interface AuthoredText {
   readonly text: string
   readonly author: string | undefined
+}
+
+/** What a user shows the room about the notes. */
+export interface AuthorPresence {
+  name: string
+  /** A relative position of Yjs, as JSON. */
+  caret?: unknown
 }
 
 interface Edit {
@@ -26,19 +33,18 @@ export function fillNotes(doc: Y.Doc): void {
 }
 
 export class Notes {
-  readonly shared: SharedDocument
+  readonly shared: RoomDocument<AuthorPresence>
   readonly #text: Y.Text
   readonly #author: string
 
-  constructor(shared: SharedDocument, author: string, onChange: () => void) {
+  constructor(shared: RoomDocument<AuthorPresence>, author: string, onChange: () => void) {
     this.shared = shared
     this.#text = shared.doc.getText('notes')
     this.#author = author
 
     this.#text.observe(onChange)
-    for (const event of ['join', 'leave', 'update', 'presence', 'state', 'status'] as const) {
-      shared.on(event, onChange)
-    }
+    shared.on('state', onChange)
+    shared.on('status', onChange)
   }
 
   get text(): string {
@@ -52,15 +58,16 @@ export class Notes {
 
   /** The other users who have a caret in the notes. */
   get otherAuthors(): string[] {
-    const authors = this.shared.peers.map(({ presence }) => presence.author)
+    const authors = this.shared.room.peers.map(({ presence }) => presence.caret && presence.name)
     return [...new Set(authors)].filter(
       (author): author is string => typeof author === 'string' && author !== this.#author,
     )
   }
 
   findCaret(author: string): number | undefined {
-    const states = [this.shared.presence, ...this.shared.peers.map(({ presence }) => presence)]
-    const caret = states.findLast((state) => state.author === author)?.caret
+    const { presence: own, peers } = this.shared.room
+    const presences = [own, ...peers.map(({ presence }) => presence)]
+    const caret = presences.findLast(({ name, caret }) => name === author && caret)?.caret
     return caret ? this.#toIndex(Y.createRelativePositionFromJSON(caret)) : undefined
   }
 
@@ -68,7 +75,7 @@ export class Notes {
     // The JSON form of a position still contains class instances.
     const caret = structuredClone(Y.relativePositionToJSON(this.#toRelativePosition(index)))
     if (this.shared.state !== 'closed') {
-      this.shared.updatePresence({ author: this.#author, caret })
+      this.shared.room.updatePresence({ caret })
     }
   }
 

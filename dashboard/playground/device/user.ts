@@ -1,20 +1,21 @@
-// The small application that Ada and Bob run: a room with a chat and cursors, shared notes, mail
-// and the DHT. It uses only Waypost's public API.
+// The small application that Ada and Bob run: a room with a chat, cursors and shared notes,
+// mail and the DHT. It uses only Waypost's public API.
 
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
 import {
-  connect,
+  createClient,
   type Peer,
+  type ReadyWaypost,
   type Room,
   type RoomPeer,
   type Via,
   type Waypost,
 } from '../../../client/index.ts'
-import { mail } from '../../../client/mail/index.ts'
+import { openMail } from '../../../client/mail/index.ts'
 import { sanitize } from '../../untrusted-text.ts'
 import type { Visit } from '../visit.ts'
-import { fillNotes, Notes } from './notes.ts'
+import { type AuthorPresence, fillNotes, Notes } from './notes.ts'
 
 /** A position within a user's window, in fractions of its size. */
 export interface PointerPosition {
@@ -22,8 +23,7 @@ export interface PointerPosition {
   readonly y: number
 }
 
-interface Presence {
-  name: string
+interface Presence extends AuthorPresence {
   pointer?: PointerPosition | null
 }
 
@@ -51,6 +51,8 @@ const MESSAGE_CHARS_MAX = 500
 const NAME_CHARS_MAX = 16
 /** How long the edge keeps a visitor's mail and files, and how long a message may be pending. */
 const LIFETIME_MS = 3_600_000
+/** The stories need everyone in the room, so we give up after this long, and show the cause. */
+const OPEN_TIMEOUT_MS = 30_000
 /**
  * All of the playground's peers are on one computer. They need no STUN or TURN server, and this way
  * their blocked attempts stay out of the edge's statistics about which networks can connect.
@@ -59,7 +61,7 @@ const ON_ONE_COMPUTER = { iceServers: [] }
 
 export class User {
   readonly name: string
-  readonly waypost: Waypost
+  readonly waypost: ReadyWaypost
   readonly room: Room<Presence>
   readonly notes: Notes
   readonly messages: ChatMessage[] = []
@@ -74,25 +76,27 @@ export class User {
 
   static async open(options: UserOptions): Promise<User> {
     const { name, visit, onChange } = options
-    const waypost = await connect(visit.edge, {
-      ...ON_ONE_COMPUTER,
-      features: [mail],
-      identity: `waypost-playground-${name.toLowerCase()}`,
+    const identity = `waypost-playground-${name.toLowerCase()}`
+    const waypost = createClient({ ...ON_ONE_COMPUTER, edge: visit.edge, identity })
+    openMail(waypost)
+
+    const room = joinRoom(waypost, name, visit)
+    const shared = openDocument(room, {
+      initial: fillNotes,
+      listed: false,
+      timeoutMs: OPEN_TIMEOUT_MS,
     })
+    await Promise.all([room.ready, shared.ready])
 
-    const [room, shared] = await Promise.all([
-      waypost.join<Presence>(visit.room, { presence: { name } }),
-      openDocument(waypost, 'playground', {
-        password: visit.password,
-        initial: fillNotes,
-        listed: false,
-      }),
-    ])
-
-    return new User(options, waypost, room, new Notes(shared, name, onChange))
+    return new User(options, await waypost.ready, room, new Notes(shared, name, onChange))
   }
 
-  private constructor(options: UserOptions, waypost: Waypost, room: Room<Presence>, notes: Notes) {
+  private constructor(
+    options: UserOptions,
+    waypost: ReadyWaypost,
+    room: Room<Presence>,
+    notes: Notes,
+  ) {
     this.name = options.name
     this.waypost = waypost
     this.room = room
@@ -100,10 +104,7 @@ export class User {
     this.#onChange = options.onChange
 
     waypost.on('status', this.#onChange)
-
-    for (const event of ['join', 'leave', 'update', 'state'] as const) {
-      room.on(event, this.#onChange)
-    }
+    room.on('change', this.#onChange)
 
     room.channel('chat').on('message', (text, { from, via }) => {
       this.#receive(displayName(from), text, via)
@@ -133,7 +134,7 @@ export class User {
   }
 
   get hasMailbox(): boolean {
-    const { mail } = this.waypost.status().report as { mail?: { state: string } }
+    const { openMail } = this.waypost.status().report as { mail?: { state: string } }
     return mail?.state === 'open'
   }
 
@@ -218,7 +219,7 @@ export class User {
     return via
   }
 
-  /** Anyone who knows the room's name can write to it, so messages are not trusted. */
+  /** Anyone who knows the room's password can write to it, so messages are not trusted. */
   #receive(author: string, text: unknown, via: Via): void {
     if (typeof text === 'string') {
       this.#addMessage({ author, isOwn: false, text: sanitize(text, MESSAGE_CHARS_MAX), via })
@@ -240,15 +241,19 @@ export class User {
 
 /** Adds a client that stores nothing to the room, and resolves to its id. */
 export async function joinAsGuest(name: string, visit: Visit): Promise<string> {
-  const waypost = await connect(visit.edge, ON_ONE_COMPUTER)
-  const room = await waypost.join(visit.room, { presence: { name } })
+  const waypost = createClient({ ...ON_ONE_COMPUTER, edge: visit.edge })
+  const room = joinRoom(waypost, name, visit)
 
   // Without a listener, the chat's messages would queue up.
   const chat = room.channel('chat')
   chat.on('message', () => {})
   await chat.send('Count me in!')
 
-  return waypost.id
+  return (await waypost.ready).id
+}
+
+function joinRoom(waypost: Waypost, name: string, { room, password }: Visit): Room<Presence> {
+  return waypost.room<Presence>(room, { password, presence: { name }, timeoutMs: OPEN_TIMEOUT_MS })
 }
 
 function displayName({ presence: { name } }: Peer<Presence>): string {

@@ -80,9 +80,9 @@ it(
 
       // A page without a bundler loads the client from the edge. The code is a string, because
       // vitest would rewrite the import.
-      const joined = `import('/edge/waypost.js').then(async ({ connect }) => {
-      const waypost = await connect('/edge')
-      return (await waypost.join('lobby')).name
+      const joined = `import('/edge/waypost.js').then(async ({ createClient }) => {
+      const room = await createClient({ edge: '/edge' }).room('lobby').ready
+      return room.name
     })`
       expect(await dashboard.evaluate(joined)).toBe('lobby')
     })
@@ -109,7 +109,7 @@ it(
     await withApp(async (url) => {
       const page = await newPage()
       await page.goto(url)
-      await page.getByText('1 here').waitFor()
+      await page.getByText('Online').waitFor()
       await page.locator('#qr').evaluate((image: HTMLImageElement) => image.decode())
     })
   },
@@ -150,8 +150,6 @@ it(
       writeFileSync(join(cwd, name), text)
     }
 
-    // The example uses top-level await, which Vite 5 does not allow by default.
-    writeFileSync(join(cwd, 'vite.config.js'), "export default { build: { target: 'es2022' } }")
     const before = readFileSync(join(cwd, 'package.json'), 'utf8')
     await withApp(chat, cwd)
     appendFileSync(join(cwd, '.dev.vars'), 'MY_SECRET=only-on-this-machine\n')

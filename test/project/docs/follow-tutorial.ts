@@ -128,12 +128,11 @@ async function asUsers(app: string, browser: Browser, url: string): Promise<void
   await logIn(bob, 'bob')
   await see(ada, 'ada (you), bob')
 
-  await editMain(app, [ada, bob], (code) =>
-    code.replace(/^(?=const name =)/m, () => blocks(6, 'ts')[0]),
-  )
+  await editMain(app, [ada, bob], (code) => code + blocks(6, 'ts')[0])
   await submit(ada, 'add', { text: 'Buy milk' })
   await bob.getByLabel('Buy milk').check()
   await ada.locator('#tasks input:checked').waitFor()
+  await see(bob, /^Saved$/)
 
   await editMain(
     app,
@@ -182,8 +181,7 @@ export async function followTutorial(): Promise<void> {
     write('index.html', blocks(1, 'html')[0])
     write('tsconfig.json', blocks(1, 'json')[0])
     write('types.ts', blocks(2, 'ts')[0])
-    write('client.ts', blocks(2, 'ts')[1])
-    write('main.ts', blocks(2, 'ts')[2])
+    write('main.ts', blocks(2, 'ts')[1])
     await withDev(app, browser, (url) => asGuests(app, browser, url))
 
     run(blocks(4, 'sh')[0], app)
@@ -192,7 +190,10 @@ export async function followTutorial(): Promise<void> {
       blocks(4, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'),
     )
     write('functions.ts', blocks(4, 'ts')[0])
-    write('client.ts', blocks(5, 'ts')[0])
+
+    const [client, login] = blocks(5, 'ts')
+    const main = readFileSync(join(app, 'main.ts'), 'utf8')
+    write('main.ts', main.replace(/^import .*?^const waypost = .*?\n/ms, client) + login)
     await withDev(app, browser, async (url) => {
       await asUsers(app, browser, url)
       await asZoe(browser, url)
