@@ -134,7 +134,7 @@ export class User {
   }
 
   get hasMailbox(): boolean {
-    const { openMail } = this.waypost.status().report as { mail?: { state: string } }
+    const { mail } = this.waypost.status().report as { mail?: { state: string } }
     return mail?.state === 'open'
   }
 
