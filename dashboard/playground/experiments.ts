@@ -51,7 +51,8 @@ export const WELCOME: Experiment = {
   code: ({ edge, room, password }) => `// Paste this into your browser’s console to join them.
 const { createClient } = await import('${edge}/waypost.js')
 const waypost = createClient({ edge: '${edge}' })
-const room = waypost.room('${room}', { password: '${password}', presence: { name: 'You' } })
+const password = '${password}'
+const room = waypost.room('${room}', { password, presence: { name: 'You' } })
 await room.channel('chat').send('Hello from the console')`,
 
   async script(stage, story) {
