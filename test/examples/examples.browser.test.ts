@@ -83,6 +83,51 @@ it('the chat example shows a new name, a reaction and an outage', async () => {
   await shows(one, '#status', 'Online')
 })
 
+/** Opens a page that cannot reach the edge until `recover` is called. */
+async function openDuringOutage(path: string) {
+  const page = await browser.emptyPage()
+  const edgeRoutes = /\/edge\/v1\//
+  let isDown = true
+
+  await page.route(edgeRoutes, (route) => (isDown ? route.abort() : route.continue()))
+  await page.routeWebSocket(edgeRoutes, (socket) =>
+    isDown ? socket.close() : void socket.connectToServer(),
+  )
+  await page.goto(`${server.resolvedUrls?.local[0]}${path}`)
+  await shows(page, '#status', 'Offline')
+
+  const recover = async () => {
+    isDown = false
+    await shows(page, '#status', 'Online')
+  }
+
+  return { page, recover }
+}
+
+it('the chat example opens during an outage, says why it is offline, and joins afterwards', async () => {
+  const other = await open('chat/')
+  await shows(other, '#status', 'Online')
+  const { page, recover } = await openDuringOutage('chat/')
+  await shows(page, '[role=alert]', /\w/)
+  await page.getByRole('textbox', { name: 'Message' }).fill('Anyone there?')
+  await page.keyboard.press('Enter')
+
+  await recover()
+  await shows(other, '.message p', 'Anyone there?')
+  expect(await page.textContent('[role=alert]')).toBe('')
+})
+
+it('the editor example takes edits when it opens during an outage, and saves them afterwards', async () => {
+  const { page, recover } = await openDuringOutage('editor/')
+  await page.getByRole('textbox').fill('Written offline')
+  await shows(page, '#saved', 'Saved on this device')
+  await page.reload()
+  await shows(page, '.tiptap', 'Written offline')
+
+  await recover()
+  await shows(page, '#saved', /^Saved$/)
+})
+
 it('the chat example shows why it could not join', async () => {
   const page = await browser.emptyPage()
   const refusal = { code: CLOSE_CODE_BASE + REFUSAL['room-full'], reason: 'room-full' }
