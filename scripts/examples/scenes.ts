@@ -94,12 +94,14 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     await notesOf(ada).click()
     await ada.keyboard.type('## Before Friday\n- Record the demo\nInvite the beta testers\n')
     await shows(bob, 'Invite the beta testers')
-    await notesOf(bob).locator('p').last().click()
-    await bob.keyboard.type('Write the announcement')
 
     await draw(ada, 'rectangle', [70, 150], [220, 230], 'Beta')
     await draw(ada, 'ellipse', [350, 260], [520, 360], 'Launch')
     await draw(bob, 'arrow', [225, 215], [355, 280])
+
+    // BlockNote shows a name beside a caret only for a moment after it has moved.
+    await notesOf(bob).locator('p').last().click()
+    await bob.keyboard.type('Write the announcement')
     await shows(ada, 'Write the announcement')
     return ada
   },

@@ -87,7 +87,9 @@ function recordTraffic(page: Page): void {
   page.on('requestfinished', async (request) => {
     const response = await request.response()
     if (request.url().endsWith('/api/waypost') && response?.status() === 200) {
-      traffic.tokens.push((await response.json()).token)
+      // The client sends a token in this encoding.
+      const { token } = await response.json()
+      traffic.tokens.push(Buffer.from(token).toString('base64url'))
     }
   })
 }
@@ -122,6 +124,11 @@ async function expectShapeToArrive(from: Page, to: Page, x: number): Promise<voi
 
 async function expectNoTraceOf(page: Page, text: string): Promise<void> {
   expect(await page.content()).not.toContain(text)
+}
+
+/** Returns the names and the contents of the page's databases, and its local storage. */
+async function readStorage(page: Page): Promise<string> {
+  return JSON.stringify((await page.context().storageState({ indexedDB: true })).origins)
 }
 
 async function search(page: Page, query: string): Promise<string[]> {
@@ -169,7 +176,7 @@ it('keeps text, shapes and cursors flowing while the edge is cut off', async () 
 
   // Bob's caret moves from the last line to the first.
   await notesOf(bob).getByText('Record the demo').click()
-  await notesOf(ada).locator('p', { hasText: 'Record the demo' }).getByText('Bob').waitFor()
+  await notesOf(ada).locator('p').first().getByText('Bob').waitFor()
 
   await expectShapeToArrive(ada, bob, 350)
   await expectShapeToArrive(bob, ada, 450)
@@ -224,6 +231,10 @@ it('leaves nothing of a user when another signs in without a reload', async () =
   await otherTab.goto(`${server.url}/private`)
   await hasNote(otherTab, 'My diary')
 
+  const session = await ada.request.get(`${server.url}/api/auth/get-session`)
+  const adaId = (await session.json()).user.id
+  expect.soft(await readStorage(ada)).toContain(adaId)
+
   const { loads } = traffic
   await ada.getByRole('button', { name: 'Sign out' }).click()
   for (const page of [ada, otherTab]) {
@@ -234,6 +245,8 @@ it('leaves nothing of a user when another signs in without a reload', async () =
   await shows(bob, '1 here')
   await expect.poll(() => traffic.sockets.filter((socket) => !socket.isClosed())).toEqual([])
   await expect.poll(async () => new Set(await linkStates(ada))).toEqual(new Set(['closed']))
+
+  expect.soft(await readStorage(ada)).not.toContain(adaId)
 
   const oldTokens = traffic.tokens.splice(0)
   const usesOldToken = (text: string) => oldTokens.some((token) => text.includes(token))

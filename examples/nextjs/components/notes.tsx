@@ -18,7 +18,6 @@ export default function Notes({ page, name, theme }: Props) {
       fragment: page.doc.getXmlFragment('notes'),
       provider: { awareness: getAwareness(page) },
       user: { name, color: colorOf(name) },
-      showCursorLabels: 'always',
     },
     domAttributes: { editor: { 'aria-label': 'Notes' } },
   })
