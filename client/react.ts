@@ -1,10 +1,10 @@
-'use client'
-
 // `waypost/react`. The hooks of optional features import their feature when they are first used, so
 // a page downloads only what it needs. The directive lets a server component render the provider.
 //
 // `useDevices` is defined here rather than in react/, because only the files that assemble the
 // client may import users/api.ts.
+
+'use client'
 
 import { useEffect } from 'react'
 import { sleep } from '../protocol/core/base/promises.ts'

@@ -1,6 +1,6 @@
-'use client'
-
 // `waypost/experimental/react`: the hook for agreements, which are experimental.
+
+'use client'
 
 import { useContext } from 'react'
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
