@@ -30,11 +30,12 @@ export function DocumentView({
   // Without Suspense, a new document can be written offline, before the edge has confirmed that it
   // is empty. Text that turns out to exist is merged with ours.
   const page = usePrivateDocument(nameOrUrl, { suspend: false })
-  if (page === undefined) {
+  if (page === undefined || (page.state === 'loading' && page.role === undefined)) {
     return <Heading title={title}>Opening…</Heading>
   }
 
   const { state, error, role, saved } = page
+  const members = page.members.list()
   const isClosed = state === 'closed'
   const isOpening = state === 'loading' && saved === 'edge'
 
@@ -48,8 +49,8 @@ export function DocumentView({
           me={me}
           isEditable={!isClosed && role !== undefined && role !== 'read'}
         />
-        {!isClosed && (
-          <Members page={page} members={page.members.list()} isAdmin={role === 'admin'} />
+        {!isClosed && members.length > 0 && (
+          <Members page={page} members={members} isAdmin={role === 'admin'} />
         )}
       </div>
     </>
