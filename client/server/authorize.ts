@@ -17,13 +17,13 @@ import {
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../protocol/core/access/login.ts'
-import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/visits.ts'
 import { createIdentitySecret, createToken } from '../create-token.ts'
 import { addUsers } from './add-users.ts'
-import { logProblem } from './log-problem.ts'
+import { isOutage, logProblem } from './log-problem.ts'
 import {
   checkKnownUsers,
   checkLoginAccess,
@@ -53,7 +53,6 @@ const LOGIN_ENDING_ACTIONS: readonly LoginRequest['action'][] = [
 
 /** The `Retry-After` during an outage, unless the edge has asked for another delay. */
 const OUTAGE_RETRY_MS = 5 * SECOND_MS
-const OUTAGE_CODES: readonly ErrorCode[] = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 
 interface Login {
   readonly network: string
@@ -200,19 +199,19 @@ export function answerEdgeFailure(error: unknown): Response {
   }
 
   const { code, message, hint, retryAfterMs = OUTAGE_RETRY_MS } = error
-  const isOutage = OUTAGE_CODES.includes(code)
-  if (!isOutage && code !== 'not-allowed') {
+  const isDown = isOutage(error)
+  if (!isDown && code !== 'not-allowed') {
     throw error
   }
 
   const failure: LoginFailure = {
-    code: isOutage ? 'edge-unreachable' : 'misconfigured',
+    code: isDown ? 'edge-unreachable' : 'misconfigured',
     message: `the login handler cannot use the edge: ${message}`,
     hint,
   }
   logProblem(code, `${failure.message}. ${hint}`)
 
-  return isOutage
+  return isDown
     ? Response.json(failure, { status: 503, headers: retryHeaders(retryAfterMs) })
     : Response.json(failure, { status: 500, headers: NO_STORE })
 }

@@ -8,7 +8,7 @@ import {
   SIGNATURE_HEADER,
   verifyWebhook,
 } from '../../protocol/documents/crypto/webhook.ts'
-import { logProblem } from './log-problem.ts'
+import { isOutage, logProblem } from './log-problem.ts'
 import { requireTokenSecret } from './transport.ts'
 
 /** The edge's requests are much smaller, because they contain only two names. */
@@ -82,6 +82,12 @@ async function handleWebhook(
     await listener(change)
     return new Response(null, { status: 204 })
   } catch (error) {
+    // Most listeners read the document, so an outage makes them fail for every room.
+    if (isOutage(error)) {
+      logProblem('webhook', `the listener of onDocumentChange cannot use the edge: ${error}`)
+      return new Response(null, { status: 503 })
+    }
+
     // biome-ignore lint/suspicious/noConsole: the application must see its own error
     console.error('Waypost: the listener of onDocumentChange failed for', change.room, error)
     return new Response(null, { status: 500 })

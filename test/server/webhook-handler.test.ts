@@ -53,6 +53,17 @@ it("answers 500 and logs the listener's error, so that the edge calls again", as
   expect(log.mock.calls).toEqual([[expect.any(String), CHANGE.room, error]])
 })
 
+it('answers 503 and logs one line if listeners fail because the edge is down', async () => {
+  const log = vi.spyOn(console, 'error').mockImplementation(() => {})
+  vi.spyOn(globalThis, 'fetch').mockRejectedValue(new TypeError('fetch failed'))
+  const backend = createBackend({ TOKEN_SECRET }, { edge: 'https://edge.example' })
+  const listener = () => backend.readDocument(CHANGE.room)
+
+  expect([await call(listener, sign()), await call(listener, sign())]).toEqual([503, 503])
+  expect(vi.mocked(console.warn).mock.calls).toEqual([[expect.stringContaining('did not answer')]])
+  expect(log).not.toHaveBeenCalled()
+})
+
 it('needs its secret only when a request arrives, and then says so', async () => {
   expect(() => createBackend({}).onDocumentChange(() => {})).not.toThrow()
   await expect(call(() => {}, sign(), {})).rejects.toThrow('TOKEN_SECRET')
