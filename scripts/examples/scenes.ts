@@ -98,6 +98,7 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     await draw(ada, 'rectangle', [70, 150], [220, 230], 'Beta')
     await draw(ada, 'ellipse', [350, 260], [520, 360], 'Launch')
     await draw(bob, 'arrow', [225, 215], [355, 280])
+    await bob.locator('canvas.interactive').hover({ position: { x: 250, y: 310 } })
 
     // BlockNote shows a name beside a caret only for a moment after it has moved.
     await notesOf(bob).locator('p').last().click()

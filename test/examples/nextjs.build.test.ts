@@ -233,7 +233,7 @@ it('leaves nothing of a user when another signs in without a reload', async () =
 
   const session = await ada.request.get(`${server.url}/api/auth/get-session`)
   const adaId = (await session.json()).user.id
-  expect.soft(await readStorage(ada)).toContain(adaId)
+  expect(await readStorage(ada)).toContain(adaId)
 
   const { loads } = traffic
   await ada.getByRole('button', { name: 'Sign out' }).click()
@@ -246,7 +246,7 @@ it('leaves nothing of a user when another signs in without a reload', async () =
   await expect.poll(() => traffic.sockets.filter((socket) => !socket.isClosed())).toEqual([])
   await expect.poll(async () => new Set(await linkStates(ada))).toEqual(new Set(['closed']))
 
-  expect.soft(await readStorage(ada)).not.toContain(adaId)
+  expect(await readStorage(ada)).not.toContain(adaId)
 
   const oldTokens = traffic.tokens.splice(0)
   const usesOldToken = (text: string) => oldTokens.some((token) => text.includes(token))

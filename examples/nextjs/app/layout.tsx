@@ -8,6 +8,8 @@ import '../../shared/palette.css'
 import './app.css'
 
 export const metadata = { title: 'Notebook', icons: icon.src }
+/** BlockNote needs this to keep its toolbar above a phone's keyboard. */
+export const viewport = { interactiveWidget: 'resizes-content' }
 
 export default async function Layout({ children }: { children: ReactNode }) {
   const login = await getLogin()

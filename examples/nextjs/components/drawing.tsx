@@ -75,7 +75,9 @@ function bindShapes(api: ExcalidrawImperativeAPI, shapes: Y.Map<Shape>): () => v
 
   const stopListening = api.onChange(() => {
     for (const shape of api.getSceneElementsIncludingDeleted()) {
-      if (isNewer(shape, shapes.get(shape.id))) {
+      // The others would delete a text that is still empty, while its author begins to type.
+      const isEmptyText = shape.type === 'text' && shape.text === '' && !shape.isDeleted
+      if (!isEmptyText && isNewer(shape, shapes.get(shape.id))) {
         shapes.set(shape.id, structuredClone(shape))
       }
     }

@@ -1,5 +1,5 @@
 // A search index of all pages, which the webhook keeps up to date.
-import * as Y from 'yjs'
+import type * as Y from 'yjs'
 import { database } from './database.ts'
 
 database.exec('CREATE TABLE IF NOT EXISTS pages (room TEXT PRIMARY KEY, text TEXT, changedAt INT)')
@@ -15,13 +15,14 @@ export function updateIndex(room: string, doc: Y.Doc | undefined): void {
   database.prepare('REPLACE INTO pages VALUES (?, ?, ?)').run(room, text, Date.now())
 }
 
-function textOf(node: unknown): string {
-  if (node instanceof Y.XmlText) {
+/** It imports only Yjs's types, or Next.js would load a second copy for the list of pages. */
+function textOf(node: Y.XmlFragment | Y.XmlText | Y.XmlHook): string {
+  if ('toDelta' in node) {
     const parts: { insert: unknown }[] = node.toDelta()
     return parts.map(({ insert }) => insert).join('')
   }
 
-  return node instanceof Y.XmlFragment ? node.toArray().map(textOf).join(' ').trim() : ''
+  return 'toArray' in node ? node.toArray().map(textOf).join(' ').trim() : ''
 }
 
 /** Finds the pages that this user may open, with the latest change first. */
