@@ -208,7 +208,7 @@ for (const { platform, partner } of PAIRS) {
       'waypost/topics delivers with %j',
       async (options) => {
         const topic = unique('topic')
-        await both((peer) => peer.openTopic(topic, options).ready)
+        await both((peer) => peer.openTopic(topic, options))
         await both(async (peer, other, name) => {
           await peer.publish(`${name} in ${topic}`)
           await receives(other, `topic: ${name} in ${topic}`)
@@ -218,7 +218,7 @@ for (const { platform, partner } of PAIRS) {
 
     it('waypost/documents merges edits', async () => {
       const document = unique('document')
-      await both((peer) => peer.openDocument(document).ready)
+      await both((peer) => peer.openDocument(document))
       await both((peer, _, name) => peer.write(name, 'was here'))
       await both((peer) =>
         expect.poll(() => peer.read()).toEqual({ ada: 'was here', bob: 'was here' }),
@@ -309,7 +309,7 @@ for (const { platform, partner } of PAIRS) {
     it('keeps its identity and its documents over a reload, and gets the mail that waited', async () => {
       await reconnect()
       const document = unique('document')
-      await ada.openDocument(document).ready
+      await ada.openDocument(document)
       await ada.write('before', 'the reload')
       await expect.poll(() => ada.saved()).toBe('edge')
       await exchangeMail()
@@ -317,7 +317,7 @@ for (const { platform, partner } of PAIRS) {
       expect(await bob.mail('while you were away', adaId)).toBe('mailbox')
       expect(await ada.connect(edge, identity.ada)).toBe(adaId)
       await receives(ada, 'mail: while you were away')
-      await ada.openDocument(document).ready
+      await ada.openDocument(document)
       await expect.poll(() => ada.read()).toEqual({ before: 'the reload' })
       await exchangeMail()
     })
@@ -347,7 +347,7 @@ for (const { platform, partner } of PAIRS) {
         it('waypost/react renders the peers of a room', async () => {
           const roomName = unique('room')
           await bob.join(roomName, 'bob')
-          await page().render(roomName)
+          await page().render(edge, roomName)
           await expect.poll(() => page().rendered()).toBe('With bob')
           await expect.poll(() => bob.peers()).toEqual(['React'])
         })
@@ -439,7 +439,7 @@ for (const { platform, partner } of PAIRS) {
         const process = () => ada as ProcessPeer
 
         it('waypost/react renders on a server without joining', async () => {
-          expect(await process().renderToString('lobby')).toBe('<p>Joining</p>')
+          expect(await process().renderToString(edge, 'lobby')).toBe('<p>Joining</p>')
         })
 
         it('waypost/experimental/peer stays in a room and a topic', async () => {
@@ -451,7 +451,7 @@ for (const { platform, partner } of PAIRS) {
           await process().closePeer()
         })
 
-        it('waypost/test starts an edge, at which `connect` from `waypost` chats by relay', async () => {
+        it('waypost/test starts an edge, at which the client of `waypost` chats by relay', async () => {
           await using own = await platforms.openProcess(runtime)
           const url = await own.startEdge({})
           await both((peer) => peer.close())

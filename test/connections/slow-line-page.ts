@@ -59,7 +59,7 @@ export async function enter({ edge, room: roomName, name, settings }: Entering):
       .catch(() => {})
   })
 
-  room.on('media', (srcObject) => {
+  sdk.openCall(room).on('stream', (srcObject) => {
     document.body.append(
       Object.assign(document.createElement('video'), { srcObject, autoplay: true }),
     )
@@ -83,7 +83,7 @@ export async function startCall(to: string): Promise<void> {
     audio: true,
     video: { width: 320, height: 240 },
   })
-  player.room.addMedia(camera, { to: player.peer(to) })
+  sdk.openCall(player.room).share(camera, { to: player.peer(to) })
 }
 
 export function sendEndlessFile(to: string): void {

@@ -60,7 +60,7 @@ describe('content of a peer that shares no room with the reader', () => {
 
     // After this delay, the client leaves any room that only the DHT was using.
     await new Promise((resolve) => setTimeout(resolve, PROVIDER_ROOM_LINGER_MS + 500))
-    expect(ours.state).toBe('connected')
+    expect(ours.state).toBe('online')
     await expect.poll(() => ours.peers.map(({ id }) => id)).toEqual([alice.id])
     await expect
       .poll(() => library.peers)

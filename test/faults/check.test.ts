@@ -147,7 +147,7 @@ it.each<[string, string, Step[]]>([
   [
     'broadcast-in-vacuum',
     'success while offline',
-    [roomIs(0, 'reconnecting'), ...succeeds(1, 'ada:1', 'broadcast', { members: [] })],
+    [roomIs(0, 'offline'), ...succeeds(1, 'ada:1', 'broadcast', { members: [] })],
   ],
   [
     'reordered-message',
@@ -190,7 +190,7 @@ it.each<[string, string, Step[]]>([
   [
     'early-leave',
     'a leave of a healthy peer, seen by a client that has lost the edge',
-    [...outage(1, 40, 'ada'), roomIs(1, 'reconnecting'), sees(31, 'ada', 'leave', 'bob')],
+    [...outage(1, 40, 'ada'), roomIs(1, 'offline'), sees(31, 'ada', 'leave', 'bob')],
   ],
   [
     'late-leave',

@@ -195,11 +195,11 @@ function* broadcastInVacuum(timeline: Timeline) {
   for (const call of timeline.successes('broadcast')) {
     const own = states.filter(({ client }) => client === call.client)
     const last = own.findLast(({ atMs }) => atMs <= call.outcome.atMs)
-    const wasCutOff = last?.state === 'reconnecting' && last.atMs < call.atMs
+    const wasCutOff = last?.state === 'offline' && last.atMs < call.atMs
     const hasEnded = (id: string) =>
       timeline.endMsOf(timeline.nameOf(id) ?? '') < call.outcome.atMs + SLACK_MS
     if (wasCutOff && call.deliveries.length === 0 && !call.members!.some(hasEnded)) {
-      yield `${timeline.describe(call)} reached nobody, while the room was reconnecting`
+      yield `${timeline.describe(call)} reached nobody, while the room was offline`
     }
   }
 }

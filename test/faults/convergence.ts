@@ -54,7 +54,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
       const members = others.flatMap(({ name, room }) =>
         room ? `${name} v${room.version} connected` : [],
       )
-      expect('room', room.state, 'connected')
+      expect('room', room.state, 'online')
       expectPeers('presence', room.peers, members)
     }
 
@@ -67,7 +67,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     }
 
     if (topic) {
-      expect('topic', topic.state, 'connected')
+      expect('topic', topic.state, 'online')
     }
 
     if (topic && subscribers <= EXACT_TOPIC_SIZE_MAX) {
@@ -80,7 +80,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     }
 
     if (agreement) {
-      expect('agreement', agreement, 'connected')
+      expect('agreement', agreement, 'online')
     }
 
     return found

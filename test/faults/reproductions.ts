@@ -287,7 +287,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
       cutFor(1_000, bob),
       sleep(500).then(() => bob.room.updatePresence({ x: 1 })),
     ])
-    await until('Bob is back', () => bob.room.state === 'connected')
+    await until('Bob is back', () => bob.room.state === 'online')
     bob.proxy.refuse()
     await sleep(500)
     bob.room.updatePresence({ x: 2 })
@@ -351,7 +351,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const [ada, bob] = await stage.members(12)
     await ada.chat.send('before')
     await Promise.all([cutFor(1_000, bob), sleep(500).then(() => ada.chat.send('meanwhile'))])
-    await until('Bob is back', () => bob.room.state === 'connected')
+    await until('Bob is back', () => bob.room.state === 'online')
     await ada.chat.send('after')
     await until('the last message arrives', () => bob.received.includes('after'))
     assert.deepEqual(bob.received, ['before', 'meanwhile', 'after'])

@@ -4,7 +4,11 @@
 
 import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
 import { requireDht } from '../../client/dht/index.ts'
-import { openPrivateDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  openDocument,
+  openPrivateDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import {
   type ByteStream,
   type IncomingFile,
@@ -14,6 +18,7 @@ import {
   WaypostError,
 } from '../../client/index.ts'
 import { openTopic, type Topic } from '../../client/topics/index.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type {
   CallDetails,
   CallKind,
@@ -60,6 +65,9 @@ const STREAM_HEADER_BYTES = 32
 /** Limits pending calls, since a real application would also stop sending at some point. */
 const PENDING_CALLS_MAX = 200
 const OPEN_ATTEMPTS_MAX = 20
+
+/** A handle would otherwise keep trying, and check.ts expects every call to end in time. */
+const OPEN_LIMITS = { timeoutMs: DEFAULT_TIMEOUT_MS }
 
 export interface WorkloadOptions {
   readonly name: ClientName
@@ -198,7 +206,7 @@ export class Workload {
 
   /** Creates a document, makes these users its members, and returns its URL. */
   async shareDocument(userIds: readonly string[]): Promise<string> {
-    const document = await openPrivateDocument(this.#waypost, 'plan').ready
+    const document = await openPrivateDocument(this.#waypost, 'plan', OPEN_LIMITS).ready
     for (const userId of userIds) {
       await document.members.add({ userId }, 'write')
     }
@@ -237,6 +245,7 @@ export class Workload {
     const joinSideRoom = async (): Promise<undefined> => {
       this.#sideRoom = await this.#waypost.room<Presence>('side', {
         presence: { name, version: 0 },
+        ...OPEN_LIMITS,
       }).ready
     }
     await Promise.all([
@@ -305,7 +314,7 @@ export class Workload {
       document: document && {
         state:
           document.error?.code ??
-          `${document.state === 'connected' ? 'synced' : 'not synced'}, saved at ${document.saved}`,
+          `${document.state === 'online' ? 'synced' : 'not synced'}, saved at ${document.saved}`,
         edits: editsIn(document).toArray(),
       },
       agreement: this.#agreement?.error?.code ?? this.#agreement?.state,
@@ -391,7 +400,7 @@ export class Workload {
 
   async #openRoom(): Promise<undefined> {
     const presence = { name: this.#options.name, version: this.#presenceVersion }
-    const room = await this.#waypost.room<Presence>('main', { presence }).ready
+    const room = await this.#waypost.room<Presence>('main', { presence, ...OPEN_LIMITS }).ready
     this.#room = room
 
     const sighting = ({ connectionId, presence: { name, version } }: Peer<Presence>) =>
@@ -526,7 +535,7 @@ export class Workload {
   }
 
   async #openTopic(): Promise<undefined> {
-    this.#topic = await openTopic<Message>(this.#waypost, 'news').ready
+    this.#topic = await openTopic<Message>(this.#waypost, 'news', OPEN_LIMITS).ready
     this.#topic.on('message', (message, { via }) => this.#received(message, via))
     this.#topic.on('missed', () => this.#record({ type: 'topic-missed' }))
     this.#topic.on('state', this.#recordState('topic'))
@@ -541,11 +550,11 @@ export class Workload {
   }
 
   async #openDocument(url: string | undefined): Promise<undefined> {
-    const document = await openPrivateDocument(
-      this.#waypost,
-      url ?? 'plan',
-      url ? {} : { password: 'correct horse' },
-    ).ready
+    const document =
+      url === undefined
+        ? openDocument(this.#waypost.room('plan', { password: 'correct horse' }), OPEN_LIMITS)
+        : openPrivateDocument(this.#waypost, url, OPEN_LIMITS)
+    await document.ready
 
     this.#document = document
     this.recordContent('device')
@@ -582,7 +591,9 @@ export class Workload {
   }
 
   async #openAgreement(members: readonly string[]): Promise<undefined> {
-    this.#agreement = await openAgreement(await this.#waypost.room('vote').ready, { members })
+    this.#agreement = await openAgreement(await this.#waypost.room('vote', OPEN_LIMITS).ready, {
+      members,
+    })
     this.#agreement.on('state', this.#recordState('agreement'))
     this.#agreement.on('decision', ({ number, key }) =>
       this.#record({ type: 'decision', number, key: key as Key }),

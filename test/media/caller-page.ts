@@ -1,15 +1,16 @@
 // One participant of a call, running in a page during the long runs. Received media is measured
 // with the browser's own statistics.
 
-import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
+import type { RoomCall } from '../../client/calls.ts'
+import type { ClientOptions, ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import type { CallStatus } from '../../client/media/call.ts'
-import type { ConnectOptions } from '../support/connect.ts'
 
 const connections: RTCPeerConnection[] = []
 const messages: string[] = []
 const blockages: string[] = []
 let waypost: ReadyWaypost
 let room: ReadyRoom
+let call: RoomCall
 let candidateDelayMs = 0
 
 globalThis.RTCPeerConnection = class extends RTCPeerConnection {
@@ -67,17 +68,19 @@ async function readStats(connection: RTCPeerConnection) {
 }
 
 export const actions = {
-  async join(edge: string, name: string, options: ConnectOptions = {}) {
-    waypost = await sdk.connect(edge, options)
+  async join(edge: string, name: string, options: Omit<ClientOptions, 'edge'> = {}) {
+    waypost = await sdk.createClient({ edge, ...options }).ready
     room = await waypost.room(name).ready
     room.channel('chat').on('message', (text, { via }) => void messages.push(`${text} by ${via}`))
-    room.on('mediaBlocked', async (_, { reason, cleared }) => {
+
+    call = sdk.openCall(room)
+    call.on('blocked', async (_, { reason, cleared }) => {
       blockages.push(reason)
       await cleared
       blockages.pop()
     })
 
-    room.on('media', async (stream, { ended }) => {
+    call.on('stream', async (stream, { ended }) => {
       const video = document.createElement('video')
       document.body.append(Object.assign(video, { srcObject: stream, autoplay: true, width: 80 }))
       await ended
@@ -85,7 +88,7 @@ export const actions = {
     })
   },
   async share(video: boolean | MediaTrackConstraints = true) {
-    room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video }))
+    call.share(await navigator.mediaDevices.getUserMedia({ audio: true, video }))
   },
   restartIce: () => withMedia()[0]?.restartIce(),
   /**
@@ -101,7 +104,7 @@ export const actions = {
   leave: () => waypost.close(),
   send: (text: string) => room.channel('chat').send(text),
   takeMessages: () => messages.splice(0),
-  /** Returns the reasons of the `mediaBlocked` events that have not been cleared. */
+  /** Returns the reasons of the `blocked` events that have not been cleared. */
   blockages: () => blockages,
   vias: () => room.peers.map(({ via }) => via),
   calls: () => (waypost.status().report as { media?: CallStatus[] }).media ?? [],

@@ -91,7 +91,7 @@ export async function checkChatPath(
 }
 
 export const waitUntilBlocked = (caller: Caller, reason: string) =>
-  eventually(`the event mediaBlocked with ${reason}`, async () =>
+  eventually(`the event blocked with ${reason}`, async () =>
     (await caller('blockages')).includes(reason),
   )
 

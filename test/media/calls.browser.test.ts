@@ -3,6 +3,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import type { RoomCall } from '../../client/calls.ts'
 import type { Endpoint } from '../../client/core/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { TestBrowser } from '../support/browser.ts'
@@ -19,7 +20,8 @@ interface Received {
 }
 
 declare global {
-  var call: { waypost: ReadyWaypost; room: ReadyRoom; received: Received[]; end: () => void }
+  var member: { waypost: ReadyWaypost; room: ReadyRoom; received: Received[]; end: () => void }
+  var call: RoomCall
 }
 
 let edge: LocalEdge
@@ -34,43 +36,13 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-async function join(name: string, room: string, relayOnly = false): Promise<Page> {
+async function joinWithoutCall(name: string, room: string, relayOnly = false): Promise<Page> {
   const page = await browser.page()
   await page.evaluate(
     async ([url, name, roomName, relayOnly]) => {
       const waypost = await sdk.connect(url, { relayOnly })
       const room = await waypost.room(roomName, { presence: { name } }).ready
-      const received: Received[] = []
-      const audio = new AudioContext()
-      room.on('media', async (stream, { from, ended, metadata }) => {
-        const video = document.createElement('video')
-        document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
-        const sound = audio.createAnalyser()
-
-        // The analyser holds two thirds of a second of audio. The fake microphone beeps once per
-        // second.
-        sound.fftSize = 32_768
-        audio.createMediaStreamSource(stream).connect(sound)
-        const entry = {
-          from: String(from.presence.name),
-          metadata,
-          video,
-          sound,
-          pictures: 0,
-          hasEnded: false,
-        }
-
-        received.push(entry)
-        const count = () => {
-          entry.pictures++
-          video.requestVideoFrameCallback(count)
-        }
-        video.requestVideoFrameCallback(count)
-        await ended
-        entry.hasEnded = true
-      })
-
-      globalThis.call = { waypost, room, received, end: () => {} }
+      globalThis.member = { waypost, room, received: [], end: () => {} }
     },
     [edge.url, name, room, relayOnly] as const,
   )
@@ -78,10 +50,51 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
   return page
 }
 
+/** Opens the room's call, and plays what it receives. */
+const openCall = (page: Page) =>
+  page.evaluate(() => {
+    const { room, received } = member
+    const audio = new AudioContext()
+    globalThis.call = sdk.openCall(room)
+    call.on('stream', async (stream, { from, ended, metadata }) => {
+      const video = document.createElement('video')
+      document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
+      const sound = audio.createAnalyser()
+
+      // The analyser holds two thirds of a second of audio. The fake microphone beeps once per
+      // second.
+      sound.fftSize = 32_768
+      audio.createMediaStreamSource(stream).connect(sound)
+      const entry = {
+        from: String(from.presence.name),
+        metadata,
+        video,
+        sound,
+        pictures: 0,
+        hasEnded: false,
+      }
+
+      received.push(entry)
+      const count = () => {
+        entry.pictures++
+        video.requestVideoFrameCallback(count)
+      }
+      video.requestVideoFrameCallback(count)
+      await ended
+      entry.hasEnded = true
+    })
+  })
+
+async function join(name: string, room: string, relayOnly = false): Promise<Page> {
+  const page = await joinWithoutCall(name, room, relayOnly)
+  await openCall(page)
+  return page
+}
+
 /** Shares the camera and the microphone, with everyone or with the peer of this name. */
 const share = (page: Page, to?: string) =>
   page.evaluate(async (name) => {
-    const { room } = globalThis.call
+    const { room } = member
 
     // The resolution is low, because other tests share the CPU.
     const stream = await navigator.mediaDevices.getUserMedia({
@@ -89,19 +102,19 @@ const share = (page: Page, to?: string) =>
       video: { width: 160, height: 120 },
     })
     const peer = room.peers.find(({ presence }) => presence.name === name)
-    globalThis.call.end = room.addMedia(stream, peer && { to: [peer] })
+    member.end = call.share(stream, peer && { to: [peer] })
   }, to)
 
 const receivedBy = (page: Page) =>
   page.evaluate(() =>
-    globalThis.call.received.map(({ from, hasEnded }) => `${from}${hasEnded ? ' ended' : ''}`),
+    member.received.map(({ from, hasEnded }) => `${from}${hasEnded ? ' ended' : ''}`),
   )
 
 /** Waits until each peer sends more video frames, and audio that is not silent. */
 async function flows(page: Page): Promise<void> {
-  const before = await page.evaluate(() => globalThis.call.received.map(({ pictures }) => pictures))
+  const before = await page.evaluate(() => member.received.map(({ pictures }) => pictures))
   await page.waitForFunction((before) => {
-    const { received } = globalThis.call
+    const { received } = member
     return received.every(({ pictures, sound }, i) => {
       const levels = new Float32Array(sound.fftSize)
       sound.getFloatTimeDomainData(levels)
@@ -113,7 +126,7 @@ async function flows(page: Page): Promise<void> {
 const sees = (page: Page, names: readonly string[]) =>
   expect.poll(async () => [...(await receivedBy(page))].sort()).toEqual(names)
 
-const reportOf = (page: Page) => page.evaluate(() => globalThis.call.waypost.status().report)
+const reportOf = (page: Page) => page.evaluate(() => member.waypost.status().report)
 
 describe('a call', () => {
   it('carries audio and video in both directions until it ends, even after a network change', async () => {
@@ -125,7 +138,7 @@ describe('a call', () => {
     await Promise.all([flows(ada), flows(bob)])
     await bob.evaluate(() => void window.dispatchEvent(new Event('online')))
     await Promise.all([flows(ada), flows(bob)])
-    await ada.evaluate(() => globalThis.call.end())
+    await ada.evaluate(() => member.end())
     await sees(bob, ['Ada ended'])
     await flows(ada)
   })
@@ -140,11 +153,30 @@ describe('a call', () => {
       await flows(page)
     }
 
-    await ada.evaluate(() => globalThis.call.room.close())
+    await ada.evaluate(() => member.room.close())
 
     for (const page of [bob, eve]) {
       await sees(page, ['Ada ended'])
     }
+  })
+
+  it('reaches a member that opens it only after the stream was shared', async () => {
+    const room = newRoom()
+    const [ada, bob] = [await join('Ada', room), await joinWithoutCall('Bob', room)]
+
+    // Ada's offer arrives while Bob has no call that could answer it.
+    const signals = await bob.evaluateHandle(() => {
+      const texts: string[] = []
+      const { peers } = sdk.getFeatureHost(member.waypost, 'media')
+      peers.onMessage((_from, bytes) => texts.push(new TextDecoder().decode(bytes)))
+      return texts
+    })
+    await share(ada)
+    await expect.poll(() => signals.jsonValue()).toContainEqual(expect.stringContaining('"offer"'))
+
+    await openCall(bob)
+    await sees(bob, ['Ada'])
+    await flows(bob)
   })
 
   it('follows the tracks of a shared stream, and delivers the metadata of each stream', async () => {
@@ -152,7 +184,7 @@ describe('a call', () => {
     const [ada, bob] = [await join('Ada', room), await join('Bob', room)]
     const stream = await ada.evaluateHandle(async () => {
       const stream = await navigator.mediaDevices.getUserMedia({ audio: true })
-      globalThis.call.room.addMedia(stream)
+      call.share(stream)
       return stream
     })
 
@@ -175,7 +207,7 @@ describe('a call', () => {
 
     const seen = () =>
       bob.evaluate(() =>
-        globalThis.call.received.map(({ video, metadata }) => {
+        member.received.map(({ video, metadata }) => {
           const context = document.createElement('canvas').getContext('2d')!
           context.drawImage(video, 0, 0)
           const brightest = context.getImageData(0, 0, 1, 1).data.findIndex((value) => value > 200)
@@ -199,8 +231,7 @@ describe('a call', () => {
     // The second stream has the same tracks as the first.
     const metadata = { kind: 'screen', since: new Date(0) }
     await stream.evaluate(
-      (stream, metadata) =>
-        void globalThis.call.room.addMedia(new MediaStream(stream), { metadata }),
+      (stream, metadata) => void call.share(new MediaStream(stream), { metadata }),
       metadata,
     )
 
@@ -226,7 +257,7 @@ describe('a call', () => {
       await join('Eve', room),
     ]
 
-    await ada.waitForFunction(() => globalThis.call.room.peers.length === 2)
+    await ada.waitForFunction(() => member.room.peers.length === 2)
     await share(ada, 'Bob')
     await sees(bob, ['Ada'])
     await flows(bob)
@@ -238,11 +269,11 @@ describe('a call', () => {
     const [hidden, room] = [newRoom(), newRoom()]
     const [eve, bob] = [await join('Eve', newRoom()), await join('Bob', room)]
     await bob.evaluate(
-      (name) => void sdk.meet(sdk.getFeatureHost(globalThis.call.waypost, 'probe'), name),
+      (name) => void sdk.meet(sdk.getFeatureHost(member.waypost, 'probe'), name),
       hidden,
     )
     await eve.evaluate(async (name) => {
-      const host = sdk.getFeatureHost(globalThis.call.waypost, 'media')
+      const host = sdk.getFeatureHost(member.waypost, 'media')
       const linked = new Promise<Endpoint>((resolve) => host.peers.onChange(resolve))
       await sdk.meet(host, name).wait()
 
@@ -256,27 +287,26 @@ describe('a call', () => {
       await host.peers.send(await linked, new TextEncoder().encode(offer))
     }, hidden)
 
-    // The status exists as soon as the code for calls has loaded and received the offer.
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
 
     await eve.evaluate(async (name) => {
-      globalThis.call.room = await globalThis.call.waypost.room(name).ready
+      member.room = await member.waypost.room(name).ready
     }, room)
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ peer: expect.any(String) }] })
 
     // The offer named no room, but the call still ends with the membership.
-    await eve.evaluate(() => globalThis.call.room.close())
+    await eve.evaluate(() => member.room.close())
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
   })
 
-  it('emits mediaBlocked after ten seconds without a path, and clears it on hanging up', async () => {
+  it('emits `blocked` after ten seconds without a path, and clears it on hanging up', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
     const notices = await Promise.all(
       [ada, bob].map((page) =>
         page.evaluateHandle(() => {
           const reasons: string[] = []
-          globalThis.call.room.on('mediaBlocked', async (_, { reason, cleared }) => {
+          call.on('blocked', async (_, { reason, cleared }) => {
             reasons.push(reason)
             await cleared
             reasons.pop()
@@ -297,7 +327,7 @@ describe('a call', () => {
         media: [{ state: 'blocked', problem: expect.stringContaining('Set up a TURN server') }],
       })
 
-      await caller.evaluate(() => globalThis.call.end())
+      await caller.evaluate(() => member.end())
       await expect.poll(shown, { timeout: 5_000 }).toEqual([[], []])
     }
   })

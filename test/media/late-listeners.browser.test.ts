@@ -1,4 +1,4 @@
-// A call can be set up before the application listens for it: while `join()` still waits for a slow
+// A call can be set up before the application listens for it: while the room still waits for a slow
 // member, or while the user is being asked for the camera.
 
 import type { Page } from 'playwright-core'
@@ -23,14 +23,14 @@ const join = (page: Page, name: string, relayOnly: boolean) =>
   page.evaluateHandle(
     async ([url, name, relayOnly]) => {
       const waypost = await sdk.connect(url, { relayOnly })
-      return { waypost, room: await waypost.room(name).ready }
+      return { waypost, call: await sdk.openCall(waypost.room(name)).ready }
     },
     [edge.url, name, relayOnly] as const,
   )
 
 it.each([
-  { event: 'media', state: 'connected', relayOnly: false },
-  { event: 'mediaBlocked', state: 'blocked', relayOnly: true },
+  { event: 'stream', state: 'connected', relayOnly: false },
+  { event: 'blocked', state: 'blocked', relayOnly: true },
 ] as const)(
   'the event $event waits for its first listener, and is emitted only once',
   async ({ event, state, relayOnly }) => {
@@ -38,17 +38,17 @@ it.each([
     const ada = await join(await browser.page(), name, relayOnly)
     const bob = await join(await browser.page(), name, relayOnly)
 
-    await ada.evaluate(async ({ room }) => {
-      room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true }))
+    await ada.evaluate(async ({ call }) => {
+      call.share(await navigator.mediaDevices.getUserMedia({ audio: true }))
     })
     await expect
       .poll(() => bob.evaluate(({ waypost }) => waypost.status().report))
       .toMatchObject({ media: [{ state }] })
 
-    const listenersCalled = await bob.evaluate(async ({ room }, event) => {
+    const listenersCalled = await bob.evaluate(async ({ call }, event) => {
       const called: string[] = []
       for (const listener of ['first', 'second']) {
-        room.on(event, () => void called.push(listener))
+        call.on(event, () => void called.push(listener))
         await new Promise((resolve) => setTimeout(resolve))
       }
 

@@ -386,5 +386,5 @@ it('explains what is wrong with invalid arguments to findPeers', async () => {
   expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow(
     'must be an array of addresses',
   )
-  expect(() => findPeers({} as ReadyWaypost, 'group')).toThrow("connect() from 'waypost/node'")
+  expect(() => findPeers({} as ReadyWaypost, 'group')).toThrow("a client from 'waypost/node'")
 })

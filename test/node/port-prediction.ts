@@ -77,7 +77,7 @@ async function measure(
   const faults: string[] = []
 
   /**
-   * Resolves to the time from the second peer's `connect()` until the link is direct, for each
+   * Resolves to the time from the second peer's start until the link is direct, for each
    * round in which it became direct.
    */
   async function meet(options: { portPrediction?: false }): Promise<number[]> {

@@ -213,7 +213,7 @@ it('learns its public address from the edge', async () => {
   expect(response.headers.get('Cache-Control')).toBe('no-store')
 })
 
-it('explains what is wrong with invalid options to connect', async () => {
+it('explains what is wrong with invalid options of the client', async () => {
   const { port = 0 } = nodeStatus(await openNode(edge.url))
   await expect(connect(edge.url, { port })).rejects.toThrow(
     `cannot listen on port ${port}: it is in use`,

@@ -57,7 +57,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
   expect(await recommendedEdges(alice)).toEqual([`${second.url}/`])
   await expect
     .poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 })
-    .toBe('connected')
+    .toBe('online')
   await carol.page.evaluate(async () => void (await tab.waypost.room('both').ready))
   await expect
     .poll(() => alice.page.evaluate(() => tab.room.peers.length), { timeout: 30_000 })

@@ -89,7 +89,7 @@ describe('a client that is configured with one edge', () => {
     try {
       await Promise.all([uses(alice, second), uses(bob, second)])
       expect((await here.channel('chat').send('under way')).via).toBe('relay')
-      expect(here.state).toBe('connected')
+      expect(here.state).toBe('online')
     } finally {
       await first.up()
     }

@@ -117,7 +117,7 @@ it('renews the lease at a child relay object, and closes the topic when access e
   )
   await expect.poll(() => topic.state).toBe('closed')
   expect(changes).toEqual([
-    ['reconnecting', undefined, true],
+    ['offline', undefined, true],
     ['closed', 'not-allowed', true],
   ])
 })

@@ -61,7 +61,7 @@ class TopicWorkload implements FeatureWorkload {
     client.call(
       'openTopic()',
       OPEN_TIMEOUT_MS,
-      () => this.#open<number>(client.waypost as ReadyWaypost, 'news', options),
+      () => this.#open<number>(client.waypost as ReadyWaypost, 'news', options).ready,
       (topic) => this.#listen(subscriber, topic),
       () => this.#subscribers.delete(client),
     )
@@ -95,7 +95,7 @@ class TopicWorkload implements FeatureWorkload {
 
   unmet(): Unmet | undefined {
     for (const subscriber of this.#subscribers.values()) {
-      if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'connected') {
+      if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'online') {
         return [
           'no recovery',
           `the topic at ${subscriber.client.page.name} is ${subscriber.topic?.state}`,

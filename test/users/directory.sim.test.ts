@@ -26,7 +26,7 @@ const identify = (tab: Tab, peer: Tab) =>
 const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.room('lobby').ready)
 const issuedAgo = (ms: number) => ({ issuedAt: new Date(team.world.nowMs - ms) })
 
-it('finds a user in both directions as soon as connect() has resolved, with the same safety number', async () => {
+it('finds a user in both directions as soon as the client is ready, with the same safety number', async () => {
   const ada = await open('ada')
   expect(ada.waypost.userId).toBe('ada')
   expect(await errorCode(find(ada, 'bob'))).toBe('user-unknown')
@@ -64,7 +64,7 @@ it('remembers its own user and those that it has looked up while the edge is unr
   expect(await errorCode(find(offline, 'stranger'))).toBe('edge-unreachable')
 })
 
-it('refuses a second device with another identity, also if its first connect() was offline', async () => {
+it('refuses a second device with another identity, also if its first start was offline', async () => {
   const withoutSecret = { identity: 'ada' }
   await open('ada', 'laptop', withoutSecret)
   await expect(open('ada', 'phone', withoutSecret)).rejects.toMatchObject({

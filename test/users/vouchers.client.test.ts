@@ -78,7 +78,7 @@ it('admits only the named newcomer without work, within a quota that more identi
 
   expect(await steal()).toBe(409)
   await redeemVoucher(newcomer, voucher)
-  expect((await newcomer.room(newRoom()).ready).state).toBe('connected')
+  expect((await newcomer.room(newRoom()).ready).state).toBe('online')
 
   await vouchFor(sponsor, thief.id)
   await edge.restart({ ...VOUCHING, ...HARD_WORK })

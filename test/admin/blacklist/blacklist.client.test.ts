@@ -42,5 +42,5 @@ it('join() rejects with the end time of the ban, whether or not the blacklisted 
   }
 
   await using bob = await connect(edge.url, { network: 'demo' })
-  expect((await bob.room('lobby').ready).state).toBe('connected')
+  expect((await bob.room('lobby').ready).state).toBe('online')
 })

@@ -29,8 +29,7 @@ import {
   listDevices,
   recoveryPhraseSecret,
 } from '../../../client/users.ts'
-import { type ConnectOptions } from '../../support/connect.ts'
-import { connect } from './connect.ts'
+import { type ConnectOptions, connect } from './connect.ts'
 
 /** The parts that differ between a page and a process. */
 export interface Environment {
@@ -73,7 +72,7 @@ export const actions = {
   received: () => received,
   errors: () => errors.splice(0),
 
-  /** With `isPortable`, a process also uses `connect` from `waypost` instead of `waypost/node`. */
+  /** With `isPortable`, a process also uses the client of `waypost` instead of `waypost/node`. */
   async connect(edge: string, identity: string, { isPortable = false, relayOnly = false } = {}) {
     waypost = await (isPortable ? connect : environment.connect)(edge, { identity, relayOnly })
     waypost.channel('mail').on('message', (text) => void received.push(`mail: ${text}`))
@@ -117,7 +116,8 @@ export const actions = {
   publish: async (text: string) => void (await topic.send(text)),
 
   async openDocument(name: string) {
-    notes = await openDocument(waypost, name, { password: 'the password of the document' })
+    const password = 'the password of the document'
+    notes = await openDocument(waypost.room(name, { password })).ready
   },
   write: (key: string, value: string) => void notes.doc.getMap('notes').set(key, value),
   read: () => notes.doc.getMap('notes').toJSON(),

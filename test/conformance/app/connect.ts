@@ -4,7 +4,9 @@ import { type ClientOptions, createClient } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail.ts'
 import { enableConnections, enablePeerExchange } from '../../../client/network.ts'
 
-export function connect(edge: string, options: Omit<ClientOptions, 'edge'> = {}) {
+export type ConnectOptions = Omit<ClientOptions, 'edge'>
+
+export function connect(edge: string, options: ConnectOptions = {}) {
   const waypost = createClient({ edge: [edge], ...options })
   enableConnections(waypost)
   enablePeerExchange(waypost)

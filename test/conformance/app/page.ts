@@ -2,7 +2,8 @@
 
 import { createElement } from 'react'
 import { createRoot } from 'react-dom/client'
-import { actions, errors, expose, received, room, waypost } from './actions.ts'
+import { openCall } from '../../../client/calls.ts'
+import { actions, errors, expose, received, room } from './actions.ts'
 import { connect } from './connect.ts'
 import { Roster } from './roster.ts'
 
@@ -25,11 +26,11 @@ export const pageActions = {
   whyNotRestored: () =>
     JSON.stringify(performance.getEntriesByType('navigation')[0]?.toJSON().notRestoredReasons),
   hasWebrtc: () => typeof RTCPeerConnection === 'function',
-  render: (roomName: string) =>
-    createRoot(container).render(createElement(Roster, { waypost, roomName })),
+  render: (edge: string, roomName: string) =>
+    createRoot(container).render(createElement(Roster, { edge, roomName })),
   rendered: () => container.textContent,
   watchCalls() {
-    room.on('media', (srcObject) => {
+    openCall(room).on('stream', (srcObject) => {
       const video = Object.assign(document.createElement('video'), {
         srcObject,
         autoplay: true,
@@ -43,7 +44,7 @@ export const pageActions = {
     })
   },
   async shareCamera() {
-    room.addMedia(
+    openCall(room).share(
       await navigator.mediaDevices.getUserMedia({
         video: { width: 160, height: 120, frameRate: 5 },
       }),

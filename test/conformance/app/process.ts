@@ -5,14 +5,16 @@ import { createElement } from 'react'
 import { renderToString } from 'react-dom/server'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../../cli/test-edge.ts'
 import { type AlwaysOnPeer, startPeer } from '../../../client/node/peer/index.ts'
-import { nodeStatus } from '../../../client/node.ts'
+import { createClient, nodeStatus } from '../../../client/node.ts'
 import { openPrivateRoutes } from '../../../client/private/index.ts'
-import { connect } from '../../support/node-client.ts'
 import { actions, errors, expose, waypost } from './actions.ts'
+import type { ConnectOptions } from './connect.ts'
 import { Roster } from './roster.ts'
 
 process.on('uncaughtException', (error) => errors.push(String(error.stack)))
 process.on('unhandledRejection', (reason) => errors.push(`unhandled: ${reason}`))
+
+const connect = (edge: string, options?: ConnectOptions) => createClient({ edge, ...options }).ready
 
 const edges: TestEdge[] = []
 let peer: AlwaysOnPeer
@@ -20,8 +22,8 @@ let peer: AlwaysOnPeer
 export const processActions = {
   ...actions,
   hasWebrtc: () => nodeStatus(waypost).webrtc === 'on',
-  renderToString: (roomName: string) =>
-    renderToString(createElement(Roster, { waypost, roomName })),
+  renderToString: (edge: string, roomName: string) =>
+    renderToString(createElement(Roster, { edge, roomName })),
   async startPeer(edge: string, topic: string) {
     peer = await startPeer(edge, { topics: [topic], rooms: [topic] })
     return peer.waypost.id

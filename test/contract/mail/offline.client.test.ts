@@ -82,7 +82,7 @@ describe('a client that connects while the edge is unreachable', () => {
     await expect.poll(() => reportOf(alice).mail).toMatchObject({ state: 'connecting', outbox: 1 })
     await edge.up()
     expect(await sending).toMatchObject({ via: 'mailbox' })
-    expect((await joining).state).toBe('connected')
+    expect((await joining).state).toBe('online')
     await isOpen(alice)
     expect(await readMail('bob', alice)).toEqual(['from the train', 'the last'])
   })
@@ -106,7 +106,7 @@ describe('a client that connects while the edge is unreachable', () => {
     expect(await readMail('bob', alice)).toEqual(['one', 'two', 'the last'])
   })
 
-  it('makes connect() reject if the signal is aborted', async () => {
+  it('makes `ready` reject if the signal is aborted', async () => {
     expect(
       await codeOf(openClient(edge.url, { ...as('alice'), signal: AbortSignal.abort() })),
     ).toBe('aborted')

@@ -52,7 +52,7 @@ it('resolves a room-wide send in an empty room, but not while the sender is cut 
   await ada.tab.run(() => ada.chat.send('to nobody'))
 
   ada.device.goOffline()
-  await team.until(() => ada.room.state === 'reconnecting')
+  await team.until(() => ada.room.state === 'offline')
   const sending = watch(ada.tab, () => ada.chat.send('anyone?'))
   await team.advance(15 * SECOND)
   expect(sending.code).toBe('pending')

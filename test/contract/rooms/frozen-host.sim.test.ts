@@ -37,7 +37,7 @@ describe.each(['relay', 'direct'] as const)('over a %s link', (via) => {
 
     await team.advance(20 * SECOND)
     ada.tab.page.resume()
-    await team.until(() => ada.room.state === 'connected' && ada.room.host.userId === 'bob')
+    await team.until(() => ada.room.state === 'online' && ada.room.host.userId === 'bob')
 
     expect(await ada.tab.run(ada.grab)).toBe('none')
     expect(leaves).toEqual([])

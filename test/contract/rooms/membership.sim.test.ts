@@ -86,7 +86,7 @@ it('keeps direct links for a whole outage of the edge', async () => {
   await team.until(() => bob.received.length === 2, SECOND)
 
   await team.advance(2 * MINUTE)
-  expect([ada.room.state, bob.received]).toEqual(['connected', ['to Bob', 'to all']])
+  expect([ada.room.state, bob.received]).toEqual(['online', ['to Bob', 'to all']])
   expect(bob.events.filter((event) => event !== 'missed')).toEqual([])
 })
 
@@ -172,7 +172,7 @@ describe('a room, a topic and a document', () => {
     const topic = await tab.run((waypost) => team.sdk.openTopic(waypost, 'news').ready)
     const notes = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, 'notes').ready)
     const states = () => [room.state, topic.state, notes.state]
-    const areConnected = () => states().every((state) => state === 'connected')
+    const areConnected = () => states().every((state) => state === 'online')
     await team.until(areConnected)
 
     return { team, room, endpoint, states, areConnected }
@@ -192,7 +192,7 @@ describe('a room, a topic and a document', () => {
       }
 
       await team.advance(20 * MINUTE - SECOND)
-      expect(states()).toEqual(['reconnecting', 'reconnecting', 'reconnecting'])
+      expect(states()).toEqual(['offline', 'offline', 'offline'])
 
       endpoint.status = 200
       await team.until(areConnected)
@@ -206,7 +206,7 @@ describe('a room, a topic and a document', () => {
 
     endpoint.status = 403
     await team.advance(20 * MINUTE)
-    expect(states()).not.toContain('connected')
+    expect(states()).not.toContain('online')
     expect(errors).toMatchObject([{ code: 'not-allowed', message: expect.stringContaining('403') }])
 
     endpoint.calls = 0
@@ -225,8 +225,8 @@ it('returns to a room that has filled up during its outage, once there is space'
 
   bob.device.goOnline()
   await team.advance(5 * MINUTE)
-  expect(bob.room.state).toBe('reconnecting')
+  expect(bob.room.state).toBe('offline')
 
   await di.tab.close()
-  await team.until(() => bob.room.state === 'connected' && ada.peer('bob'))
+  await team.until(() => bob.room.state === 'online' && ada.peer('bob'))
 })

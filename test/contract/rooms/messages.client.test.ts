@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { openCall } from '../../../client/calls.ts'
 import type { Channel, PeerId, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -97,7 +98,9 @@ describe('a message', () => {
       await expect(sending).rejects.toThrow('`to` is undefined')
     }
 
-    expect(() => ada.addMedia(undefined as never, { to } as never)).toThrow('`to` is undefined')
+    expect(() => openCall(ada).share(undefined as never, { to } as never)).toThrow(
+      '`to` is undefined',
+    )
     await expect(chat.request('secret', undefined as never)).rejects.toThrow('`to` is missing')
     await expect(chat.open(undefined as never)).rejects.toThrow('`to` is missing')
   })
@@ -122,7 +125,7 @@ describe('a message', () => {
     ).toThrow("Did you mean 'message'?")
 
     await expect(chat.send({ photo: new Blob() })).rejects.toThrow('`sendFile`')
-    expect(() => ada.addMedia(loosely({}), { metadata: 'x'.repeat(3_000) })).toThrow(
+    expect(() => openCall(ada).share(loosely({}), { metadata: 'x'.repeat(3_000) })).toThrow(
       'at most 3000 bytes',
     )
     expect(() => ada.channel('')).toThrow(RangeError)

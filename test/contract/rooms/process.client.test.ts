@@ -67,7 +67,7 @@ describe('a process that uses the client', () => {
   it('exits after it has closed its clients', async () => {
     const { lines, ended } = program(
       `const [alice, bob] = [await connect(url), await connect(url)]
-      const [ours, theirs] = [await alice.join(room), await bob.join(room)]
+      const [ours, theirs] = [await alice.room(room).ready, await bob.room(room).ready]
       await theirs.channel('chat').send('hello')
       say(await new Promise((resolve) => ours.channel('chat').on('message', resolve)))
       await alice.close()
@@ -82,7 +82,7 @@ describe('a process that uses the client', () => {
   it('exits even if a listener is still busy and a message is waiting for a peer that has left', async () => {
     const { lines, ended } = program(
       `const [alice, bob] = [await connect(url), await connect(url)]
-      const [ours, theirs] = [await alice.join(room), await bob.join(room)]
+      const [ours, theirs] = [await alice.room(room).ready, await bob.room(room).ready]
       ours.channel('chat').on('message', () => new Promise((resolve) => setTimeout(resolve, 300)))
       await theirs.channel('chat').send('slow')
       theirs.close()
@@ -102,7 +102,7 @@ describe('a process that uses the client', () => {
     proxies.push(proxy)
     const { lines, ended, endInput } = program(
       `const waypost = await connect(url)
-      await waypost.join(room)
+      await waypost.room(room).ready
       say('joined')
       await new Promise((resolve) => process.stdin.resume().on('end', resolve))
       const late = new Promise((resolve) => setTimeout(resolve, 100, 'closed late'))
@@ -120,13 +120,13 @@ describe('a process that uses the client', () => {
     const { lines, ended } = program(
       `process.on('uncaughtException', (error) => say('uncaught ' + error.message))
       const [alice, bob] = [await connect(url), await connect(url)]
-      const ours = await alice.join(room)
+      const ours = await alice.room(room).ready
       ours.on('join', () => { throw new Error('join') })
       ours.channel('chat').on('message', async () => { throw new Error('async message') })
       ours.channel('chat').on('message', () => { throw new Error('message') })
       ours.channel('chat').on('message', say)
       const last = Promise.withResolvers()
-      const chat = (await bob.join(room)).channel('chat')
+      const chat = (await bob.room(room).ready).channel('chat')
       await chat.send('heard all the same')
       ours.channel('chat').on('message', (text) => text === 'and again' && last.resolve())
       await chat.send('and again')

@@ -91,7 +91,7 @@ describe('in a room', () => {
     const sending = ada.run(() => room.channel('chat').send('hi', { to: NOBODY }))
     await expect(sending).rejects.toMatchObject({
       message: `the user ${NOBODY.userId} is not in the room 'lobby'`,
-      hint: expect.stringContaining('features: [mail]'),
+      hint: expect.stringContaining('openMail(waypost)'),
     })
   })
 

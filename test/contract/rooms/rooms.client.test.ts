@@ -63,7 +63,7 @@ describe('the host', () => {
     expect(ada.host).toEqual({ ...bob.host, isSelf: false })
 
     proxy.recover()
-    await expect.poll(() => ada.state, { timeout: 15_000 }).toBe('connected')
+    await expect.poll(() => ada.state, { timeout: 15_000 }).toBe('online')
     expect(ada.host).toEqual({ ...bob.host, isSelf: false })
   })
 })
@@ -148,7 +148,7 @@ describe('a room', () => {
     await leaving
     expect(again).not.toBe(ada)
     await expect.poll(() => again?.peers.length).toBe(1)
-    expect([ada.state, again?.state]).toEqual(['closed', 'connected'])
+    expect([ada.state, again?.state]).toEqual(['closed', 'online'])
   })
 
   it('accepts any printable name up to the maximum length', async () => {
@@ -158,15 +158,15 @@ describe('a room', () => {
     }
 
     for (const name of ['', '.', '..', 'a\nb', 'x'.repeat(129), '\ud800', 'waypost/mesh']) {
-      await expect(waypost.room(name).ready).rejects.toThrow(RangeError)
+      expect(() => waypost.room(name)).toThrow(RangeError)
     }
 
-    await expect(waypost.room(7 as never).ready).rejects.toThrow(TypeError)
-    await expect(waypost.room('x', { presense: {} } as never).ready).rejects.toThrow(
-      "Did you mean 'presence'?",
-    )
+    expect(() => waypost.room(7 as never)).toThrow(TypeError)
+    expect(() => waypost.room('x', { presense: {} } as never)).toThrow("Did you mean 'presence'?")
     const presence = { name: 'x'.repeat(1_000) }
-    expect(await codeOf(waypost.room('x', { presence }).ready)).toBe('too-large')
+    expect(() => waypost.room('x', { presence })).toThrow(
+      expect.objectContaining({ code: 'too-large' }),
+    )
   })
 
   it('refuses a new member once the edge’s member limit is reached', async () => {

@@ -168,7 +168,7 @@ it('detects a silent connection within seconds of publishing, and delivers the m
   const ada = await subscribe(proxy.url, bob.topic.name)
   proxy.goSilent()
   const sent = ada.topic.send('through the tunnel')
-  await expect.poll(() => ada.topic.state, { timeout: 10_000 }).toBe('reconnecting')
+  await expect.poll(() => ada.topic.state, { timeout: 10_000 }).toBe('offline')
   proxy.speak()
   await sent
   await bob.has('through the tunnel')
@@ -205,18 +205,16 @@ it('refuses an oversized message, and a burst above the rate limit', async () =>
     codeOf(ada.topic.send(new Uint8Array(randomBytes(60_000)))),
   )
   expect(new Set(await Promise.all(sends))).toEqual(new Set(['none', 'rate-limited']))
-  expect(ada.topic.state).toBe('connected')
+  expect(ada.topic.state).toBe('online')
 })
 
 it('names the invalid argument when openTopic is misused', async () => {
   const waypost = await openClient(edge.url)
-  await expect(openTopic(waypost, 'waypost/x').ready).rejects.toThrow(/invalid name/)
-  await expect(openTopic(waypost, 'a', { password: undefined as never }).ready).rejects.toThrow(
+  expect(() => openTopic(waypost, 'waypost/x')).toThrow(/invalid name/)
+  expect(() => openTopic(waypost, 'a', { password: undefined as never })).toThrow(
     /password must be/,
   )
-  await expect(openTopic(waypost, 'a', { gossip: { wantMs: 0 } }).ready).rejects.toThrow(
-    /gossip.wantMs/,
-  )
+  expect(() => openTopic(waypost, 'a', { gossip: { wantMs: 0 } })).toThrow(/gossip.wantMs/)
   expect(await codeOf(openTopic(waypost, 'a', { signal: AbortSignal.abort() }).ready)).toBe(
     'aborted',
   )
@@ -226,13 +224,11 @@ it('keeps a second handle to a topic open after the first closes, and requires a
   const [ada, bob] = await pair()
   const second = await openTopic(bob.waypost, bob.topic.name).ready
   const schema = { '~standard': { validate: (value: unknown) => ({ value }) } }
-  await expect(openTopic(bob.waypost, second.name, { schema }).ready).rejects.toThrow(
-    /another `schema`/,
-  )
+  expect(() => openTopic(bob.waypost, second.name, { schema })).toThrow(/another `schema`/)
   await bob.topic.close()
   await ada.topic.send('still here')
   expect(await new Promise((resolve) => second.on('message', resolve))).toBe('still here')
-  expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'connected'])
+  expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'online'])
 })
 
 it('delivers a message sent during a relay restart exactly once, and warns subscribers that other messages may be lost', async () => {
@@ -240,7 +236,7 @@ it('delivers a message sent during a relay restart exactly once, and warns subsc
   await ada.topic.send(1)
   await bob.has(1)
   await edge.kill()
-  await expect.poll(() => ada.topic.state).toBe('reconnecting')
+  await expect.poll(() => ada.topic.state).toBe('offline')
   const sent = ada.topic.send(2)
   await edge.up()
   await sent

@@ -49,5 +49,5 @@ it('changing the result of the authorize hook updates a member’s claims and ri
   await setAnswer('bob', false)
   await expect
     .poll(() => [bob.state, watcher.state, watcher.peers])
-    .toEqual(['closed', 'connected', []])
+    .toEqual(['closed', 'online', []])
 })

@@ -58,9 +58,7 @@ it.each([
   ['an ES256 signature', signed('ES256', { exp, aud: 'waypost' })],
   ['an EdDSA signature', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
 ])('a token with %s grants access to the room', async (_, token) => {
-  expect((await (await openClient(edge.url, { token })).room('team-7').ready).state).toBe(
-    'connected',
-  )
+  expect((await (await openClient(edge.url, { token })).room('team-7').ready).state).toBe('online')
 })
 
 it.each([
@@ -82,7 +80,7 @@ it.each([
   ],
   ['a `rooms` claim that is not a list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
   ['status 403 from the token endpoint', () => new Response('', { status: 403 }), 'status 403'],
-])('join() reports the reason when it rejects a token with %s', async (_, token, reason) => {
+])('room() reports the reason when it rejects a token with %s', async (_, token, reason) => {
   const joining = (await openClient(edge.url, { token })).room('team-7').ready
   await expect(joining).rejects.toMatchObject({
     code: 'not-allowed',
@@ -91,13 +89,13 @@ it.each([
 })
 
 it.each([502, 'throws'] as const)(
-  'join() tries again if the token endpoint fails at first (%s)',
+  'room() tries again if the token endpoint fails at first (%s)',
   async (status) => {
     const endpoint = new TokenEndpoint(status)
     const joining = (await openClient(edge.url, { token: endpoint.token })).room(newRoom()).ready
     await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
     endpoint.status = 200
-    expect((await joining).state).toBe('connected')
+    expect((await joining).state).toBe('online')
   },
 )
 
@@ -106,7 +104,7 @@ it.each([
   ['throws', 'token() failed: Failed to fetch'],
   ['hangs', 'token() failed: it has not answered'],
 ] as const)(
-  'the timeout error of join() names the cause if the token endpoint keeps failing (%s)',
+  'the timeout error of room() names the cause if the token endpoint keeps failing (%s)',
   async (status, cause) => {
     const waypost = await openClient(edge.url, { token: new TokenEndpoint(status).token })
 
@@ -148,7 +146,7 @@ it('a token() that throws not-allowed is called only once, even if the client ha
   expect(token.mock.calls).toEqual([['team-7']])
 })
 
-it('join() reports a cryptographic failure on this device instead of blaming the edge', async () => {
+it('room() reports a cryptographic failure on this device instead of blaming the edge', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   const failure = new DOMException('Ed25519 is not supported', 'NotSupportedError')
   vi.spyOn(getClient(waypost).parts.identity.key, 'signCompact').mockRejectedValue(failure)
@@ -348,7 +346,7 @@ it('a token that expires before it reaches the edge is replaced', async () => {
   }
 
   const room = await (await openClient(edge.url, { token })).room(newRoom()).ready
-  expect([isFirst, room.state]).toEqual([false, 'connected'])
+  expect([isFirst, room.state]).toEqual([false, 'online'])
 })
 
 it('a client with a token leaves an edge that has lost its secret, and joins no further room', async () => {

@@ -60,7 +60,7 @@ describe('a pass', () => {
     const room = await waypost.room(newRoom()).ready
     await expect.poll(() => passes.length).toBe(2)
     await waypost.room(newRoom()).ready
-    expect([room.state, (await passesGiven(edge)) - before]).toEqual(['connected', 1])
+    expect([room.state, (await passesGiven(edge)) - before]).toEqual(['online', 1])
   })
 })
 
@@ -117,7 +117,7 @@ describe('rotation of PASS_SECRET', () => {
     const areBack = () =>
       expect
         .poll(together, { timeout: 30_000 })
-        .toEqual(Array.from({ length: 2 }, () => ['connected', 1]))
+        .toEqual(Array.from({ length: 2 }, () => ['online', 1]))
     await areBack()
     expect(await passesGiven(edge)).toBe(2)
 

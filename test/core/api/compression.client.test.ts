@@ -4,6 +4,8 @@ import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
+import { getOpenRoom } from '../../../client/core/room/open-room.ts'
+import { RoomSender } from '../../../client/core/room/room-sender.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -85,7 +87,7 @@ it('validates the decompressed message, and sends nothing that was aborted while
 })
 
 it('rejects decompression bombs and damaged data, and goes on delivering', async () => {
-  const { waypost, to, ada, log, received } = await pair()
+  const { to, ada, log, received } = await pair()
   const deflated = (length: number) => deflateRawSync(encodeCbor([new Uint8Array(length)], 'bomb'))
   const body = (data: Uint8Array, padding = 0) =>
     new Writer().u32(data.length).bytes(data).bytes(new Uint8Array(padding)).done()
@@ -99,9 +101,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
       [ada.name, 'log', new Uint8Array(16), hostile, undefined, true],
       'message',
     )
-    const sending = getClient(waypost)
-      .rooms.views.get(ada.name)
-      ?.sender.send(bytes, { to }) as Promise<unknown>
+    const sending = new RoomSender(getOpenRoom(ada, 'test')).send(bytes, { to })
     expect(await codeOf(sending)).toBe('declined')
   }
 

@@ -2,10 +2,9 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type * as Sdk from '../../../client/index.ts'
+import type { ReadyRoom } from '../../../client/index.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { pageScript } from '../../support/page-script.ts'
 
 interface Cursor {
   x: number
@@ -13,17 +12,14 @@ interface Cursor {
 }
 
 declare global {
-  var next: typeof Sdk
-  var cursors: Sdk.Room<Cursor>
+  var cursors: ReadyRoom<Cursor>
 }
 
 let edge: LocalEdge
 let browser: TestBrowser
-let script: string
 
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
-  script = await pageScript('next', "export { connect } from './test/support/connect.ts'")
 })
 afterAll(async () => {
   await browser?.close()
@@ -32,9 +28,8 @@ afterAll(async () => {
 
 async function openPage(): Promise<Page> {
   const page = await browser.page()
-  await page.addScriptTag({ content: script })
   await page.evaluate(async (url) => {
-    globalThis.cursors = await (await next.connect(url)).join<Cursor>('cursors')
+    globalThis.cursors = await (await sdk.connect(url)).room<Cursor>('cursors').ready
   }, edge.url)
 
   return page

@@ -5,97 +5,115 @@ import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
 import { Listeners } from '../../../client/core/base/listeners.ts'
 import { identitiesIn } from '../../../client/core/identity/identity-manager.ts'
-import { connect } from '../../support/connect.ts'
+import { createClient } from '../../../client/index.ts'
 
 /** Bypasses the type checker, so that tests can pass invalid arguments. */
 const loosely = (value: unknown) => value as never
 const EDGE = 'http://127.0.0.1:9'
 
-describe('connect', () => {
-  it.each<[string, unknown, unknown, new () => Error, RegExp]>([
-    ['an invalid URL', 'not a url', {}, TypeError, /connect: the edge must be a URL/],
+describe('createClient', () => {
+  it.each<[string, unknown, object, new () => Error, RegExp]>([
+    ['an invalid URL', 'not a url', {}, TypeError, /createClient: the edge must be a URL/],
     [
       'a URL with an unsupported scheme',
       'ftp://x',
       {},
       TypeError,
-      /connect: the edge must be an https: or http: URL/,
+      /createClient: the edge must be an https: or http: URL/,
     ],
-    ['a missing URL', undefined, {}, TypeError, /connect: the edge/],
+    ['a missing URL', undefined, {}, TypeError, /createClient: the edge/],
     ['a password in the URL', 'https://me:secret@x', {}, TypeError, /user name or password/],
-    ['null as the options', EDGE, null, TypeError, /connect: options/],
     [
       'a misspelt option',
       EDGE,
       { relayonly: true },
       TypeError,
-      /connect: unknown option 'relayonly'/,
+      /createClient: unknown option 'relayonly'/,
     ],
-    ['a network that is not a string', EDGE, { network: 7 }, TypeError, /connect: network/],
-    ['an invalid network name', EDGE, { network: 'a/b' }, RangeError, /connect: network/],
-    ['a string for relayOnly', EDGE, { relayOnly: 'yes' }, TypeError, /connect: relayOnly/],
+    ['a network that is not a string', EDGE, { network: 7 }, TypeError, /createClient: network/],
+    ['an invalid network name', EDGE, { network: 'a/b' }, RangeError, /createClient: network/],
+    ['a string for relayOnly', EDGE, { relayOnly: 'yes' }, TypeError, /createClient: relayOnly/],
     [
       'invalid iceServers',
       EDGE,
       { iceServers: [{ urls: 'http://x' }] },
       TypeError,
-      /connect: iceServers/,
+      /createClient: iceServers/,
     ],
-    ['a signal that is not an AbortSignal', EDGE, { signal: {} }, TypeError, /connect: signal/],
+    [
+      'a signal that is not an AbortSignal',
+      EDGE,
+      { signal: {} },
+      TypeError,
+      /createClient: signal/,
+    ],
     [
       'a number as the identity',
       EDGE,
       { identity: 7 },
       TypeError,
-      /connect: identity must be a name/,
+      /createClient: identity must be a name/,
     ],
     [
       'null as the identity',
       EDGE,
       { identity: null },
       TypeError,
-      /connect: identity must be a name/,
+      /createClient: identity must be a name/,
     ],
-    ['an identity without a name', EDGE, { identity: {} }, TypeError, /connect: identity: name/],
+    [
+      'an identity without a name',
+      EDGE,
+      { identity: {} },
+      TypeError,
+      /createClient: identity: name/,
+    ],
     [
       'an invalid identity name',
       EDGE,
       { identity: 'ali ce' },
       RangeError,
-      /connect: identity is not/,
+      /createClient: identity is not/,
     ],
     [
       'an overlong identity name',
       EDGE,
       { identity: 'a'.repeat(65) },
       RangeError,
-      /connect: identity is not/,
+      /createClient: identity is not/,
     ],
     [
       'a misspelt identity option',
       EDGE,
       { identity: { name: 'alice', passPhrase: 'x' } },
       TypeError,
-      /connect: identity: unknown option 'passPhrase'/,
+      /createClient: identity: unknown option 'passPhrase'/,
     ],
     [
       'an empty passphrase',
       EDGE,
       { identity: { name: 'alice', passphrase: '' } },
       RangeError,
-      /connect: identity: passphrase must not be empty/,
+      /createClient: identity: passphrase must not be empty/,
     ],
     [
       'a directory that is not a string',
       EDGE,
       { identity: { name: 'alice', directory: 7 } },
       TypeError,
-      /connect: identity: the directory/,
+      /createClient: identity: the directory/,
     ],
   ])('refuses %s', async (_, edge, options, kind, message) => {
-    const failing = connect(loosely(edge), loosely(options))
+    const start = async () => createClient(loosely({ edge, ...options })).ready
+    const failing = start()
     await expect(failing).rejects.toThrow(kind)
     await expect(failing).rejects.toThrow(message)
+  })
+
+  it('refuses null as the options', () => {
+    const start = () => createClient(loosely(null))
+    expect(start).toThrow(TypeError)
+    expect(start).toThrow(/createClient: options/)
   })
 })
 

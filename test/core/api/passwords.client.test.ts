@@ -118,7 +118,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const inbox = inboxOf(ada.room)
     const bob = await openClient(edge.url)
     const mistyped = await bob.room(name, { password: 'wrong' }).ready
-    await expect(bob.room(name, { password }).ready).rejects.toThrow(/already .* another password/)
+    expect(() => bob.room(name, { password })).toThrow(/already .* another password/)
     expect(getClient(ada.waypost).links.all.size).toBe(0)
 
     void mistyped.close()
@@ -127,7 +127,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await sees(ada.room, ['Bob'])
     await expect.poll(() => inbox).toEqual(['hello'])
     expect((await bob.room(name, { password }).ready).peers).toBe(room.peers)
-    await expect(bob.room(newRoom(), { password: '' }).ready).rejects.toThrow(TypeError)
+    expect(() => bob.room(newRoom(), { password: '' })).toThrow(TypeError)
   })
 
   it("deny a link to a peer that has copied a member's credentials", async () => {
@@ -228,9 +228,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const [ada, bob] = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(ada.room, ['Bob'])
     await edge.restart({})
-    await expect
-      .poll(() => [ada.room.state, bob.room.state], SLOW)
-      .toEqual(['connected', 'connected'])
+    await expect.poll(() => [ada.room.state, bob.room.state], SLOW).toEqual(['online', 'online'])
     bob.room.updatePresence({ name: 'Bobby' })
     await sees(ada.room, ['Bobby'])
     expect((await (await openClient(edge.url)).room(name).ready).peers).toEqual([])

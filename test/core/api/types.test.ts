@@ -36,8 +36,6 @@ async function useTypes(waypost: ReadyWaypost): Promise<void> {
       | 'unapproved'
       | 'host'
       | 'missed'
-      | 'media'
-      | 'mediaBlocked'
       | 'state'
     >()
 

@@ -6,6 +6,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Contact } from '../../../client/core/api.ts'
 import { compress } from '../../../client/core/base/deflate.ts'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
+import { SharedResource } from '../../../client/core/base/handles.ts'
 import { Channels } from '../../../client/core/channels/channels.ts'
 import { loadCompression } from '../../../client/core/channels/lazy-modules.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -21,11 +22,18 @@ function endpointOf(number: number): Endpoint {
 
 const bob = endpointOf(1)
 
+function readyResource() {
+  const resource = new SharedResource('the room', [], () => {})
+  resource.setState('online')
+  return resource
+}
+
 class Room {
   readonly sent: unknown[] = []
   #lastRequest = 0
   readonly channels = new Channels<Contact>({
     room: 'lobby',
+    shared: readyResource(),
     send: async (bytes) => {
       const message = decodeMessage(bytes)
       this.sent.push(message)
@@ -210,6 +218,7 @@ it('does not acknowledge a compressed message if the client closes before its co
 
   const channels = new Channels<Contact>({
     room: '',
+    shared: readyResource(),
     isClosed: true,
     send: async () => 'relay',
     findEndpoint: () => bob,

@@ -1,4 +1,4 @@
-// Tests clients against broken edges and against servers that are not an edge at all. `join()` must
+// Tests clients against broken edges and against servers that are not an edge at all. A join must
 // reject in time, with an error that explains the problem.
 
 import { createHash } from 'node:crypto'
@@ -182,7 +182,7 @@ describe('join', () => {
     expect(await waiting).toBe('edge-unreachable')
   })
 
-  it('leaves the room when all pending join() calls for it are aborted', async () => {
+  it('leaves the room when all of its handles are aborted', async () => {
     const waypost = await openClient(await withoutRooms())
     const aborts = [new AbortController(), new AbortController()]
     const waiting = aborts.map(({ signal }) => codeOf(waypost.room('lobby', { signal }).ready))

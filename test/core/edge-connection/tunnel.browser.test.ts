@@ -107,7 +107,7 @@ it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when i
     return joined.map(({ state }) => state)
   }, names)
 
-  expect(states).toEqual(names.map(() => 'connected'))
+  expect(states).toEqual(names.map(() => 'online'))
 
   await expect.poll(() => rooms.flatMap(({ peers }) => peers).length).toBe(8)
   await alice.page.goto('about:blank')
@@ -129,7 +129,7 @@ it('the client leaves a working tunnel once WebSockets get through, without a lo
 
   let hasReconnected = false
   rooms[0].on('state', (state) => {
-    hasReconnected = state === 'connected'
+    hasReconnected = state === 'online'
   })
 
   proxy.upgrades = 'allows'
@@ -155,9 +155,9 @@ it('a restart of the edge does not make the client switch to the tunnel', async 
   const waypost = await openClient(edge.url)
   const room = await waypost.room(newRoom()).ready
   await edge.kill()
-  await expect.poll(() => room.state).toBe('reconnecting')
+  await expect.poll(() => room.state).toBe('offline')
   expect(await codeOf(waypost.room(newRoom(), { timeoutMs: 1_000 }).ready)).toBe('edge-unreachable')
   await edge.up()
-  await expect.poll(() => room.state).toBe('connected')
+  await expect.poll(() => room.state).toBe('online')
   expect(waypost.status().transport).toBe('websocket')
 })

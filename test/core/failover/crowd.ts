@@ -109,8 +109,7 @@ export class Crowd {
     }
 
     const isJoined = ({ room, others }: Member) =>
-      room.state === 'connected' &&
-      room.peers.filter(({ via }) => via !== undefined).length === others
+      room.state === 'online' && room.peers.filter(({ via }) => via !== undefined).length === others
     return {
       firstMs: await until(() => countWaiting() < this.#members.length),
       lastMs: await until(() => countWaiting() === 0),

@@ -66,7 +66,7 @@ describe('two edges', () => {
     await expect.poll(() => one.peers[0]?.id).toBe(other.id)
   })
 
-  it('make join() reject if neither works, and must be passed to connect() as a valid list', async () => {
+  it('make a room time out if neither works, and must be passed as a valid list', async () => {
     const gone = async () => `http://127.0.0.1:${await freePort()}`
     const edges = [await gone(), await gone()]
     const lost = await openClient(edges)
@@ -105,8 +105,8 @@ describe('two edges', () => {
     await chat.send('after')
     const all = ['before', ...Array.from({ length: 20 }, (_, i) => `under way ${i}`), 'after']
     await expect.poll(() => received).toEqual(all)
-    expect(room.state).toBe('connected')
-    expect(states).toEqual(['reconnecting', 'connected', 'reconnecting', 'connected'])
+    expect(room.state).toBe('online')
+    expect(states).toEqual(['offline', 'online', 'offline', 'online'])
     expect(left).toEqual([])
     expect(reportOf(alice).drops['pass-foreign']).toBe(undefined)
   })

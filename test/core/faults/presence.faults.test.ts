@@ -108,7 +108,7 @@ describe('a client whose network fails', () => {
     await chat.send('after the cut')
     proxy.goSilent()
     const sending = chat.send('after the silence')
-    await expect.poll(() => bob.room.state, { timeout: 20_000 }).toBe('reconnecting')
+    await expect.poll(() => bob.room.state, { timeout: 20_000 }).toBe('offline')
     proxy.speak()
     await sending
     await expect.poll(() => heard).toEqual(['before', 'after the cut', 'after the silence'])

@@ -12,10 +12,10 @@ it('names the member who does not answer, until the room closes', async () => {
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open()
 
-  const room = await ada.run((waypost) => waypost.room('lobby').ready)
-  const rollCall = await ada.run(() => openRollCall(room))
+  const room = await ada.run((waypost) => waypost.room('lobby'))
+  const rollCall = await ada.run(() => openRollCall(room)) // This waits until the room is ready.
   const findAbsent = () => rollCall.findAbsent()
-  expect(rollCall.state).toBe('connected')
+  expect(rollCall.state).toBe('online')
 
   const bobsRoom = await bob.run((waypost) => waypost.room('lobby').ready)
   await team.until(() => room.peers.length === 1)
@@ -53,7 +53,7 @@ it('shares one instance between two handles, and keeps it until the last one clo
 
   const secondAskedBy: string[] = []
   await bob.tab.run(async (waypost) => {
-    const second = await team.sdk.openRollCall(await waypost.room('lobby').ready)
+    const second = await team.sdk.openRollCall(waypost.room('lobby'))
     second.on('asked', (by) => secondAskedBy.push(by))
   })
 

@@ -36,7 +36,7 @@ const NEWCOMER_EVERY_MS = 500
 const LATE_MS = 5_000
 /**
  * A visitor counts as failed if it has not joined within this time, which matches the timeout of
- * `connect()`. Failed and unanswered joins are retried after `AGAIN_MS`.
+ * `createClient()`. Failed and unanswered joins are retried after `AGAIN_MS`.
  */
 const ARRIVE_LATE_MS = 30_000
 const AGAIN_MS = 1_000

@@ -1,5 +1,5 @@
 // Fixtures for identity tests in Node: a folder per test, processes that use that folder, and a
-// minimal server for `connect()`.
+// minimal server for `createClient()`.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -54,7 +54,7 @@ afterEach(async () => {
 
 export const here = () => identitiesIn(directory)
 
-/** Creates an identity in the directory, as connect() does. */
+/** Creates an identity in the directory, as createClient() does. */
 export async function create(name: string, passphrase?: string): Promise<PersistentIdentity> {
   const { identity, release } = await openPersistentIdentity({
     name,

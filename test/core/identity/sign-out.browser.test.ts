@@ -12,7 +12,7 @@ afterAll(() => browser?.close())
 
 const connectIn = (page: Page) =>
   page.evaluate(`(async () => {
-    globalThis.waypost = await sdk.connect('/edge', { identity: 'ada' })
+    globalThis.waypost = await sdk.createClient({ edge: '/edge', identity: 'ada' }).ready
     globalThis.reason = new Promise((resolve) => waypost.on('close', (error) => resolve(error.code)))
   })()`)
 

@@ -73,7 +73,7 @@ describe('a page', () => {
     // Only the timers of a Web Worker keep the page in the room.
     const untilMs = Date.now() + 3 * PRESENCE_TIMEOUT_MS
     while (Date.now() < untilMs) {
-      expect(await bob.page.evaluate(() => tab.room.state)).toBe('connected')
+      expect(await bob.page.evaluate(() => tab.room.state)).toBe('online')
       await alice.page.waitForTimeout(500)
     }
 

@@ -81,7 +81,7 @@ it('a login starts all of its downloads at once', async () => {
   }
 })
 
-it('`connect()` can be repeated if a stored identity fails to download ML-DSA', async () => {
+it('the client tries again if a stored identity fails to download ML-DSA', async () => {
   const page = await browser.emptyPage()
   await page.addInitScript(hidePostQuantum)
   await page.route(/\/assets\/noble-/, (route) => route.abort(), { times: 3 })
@@ -130,7 +130,7 @@ it('a page rejoins after an outage of the edge, although its site has gone down 
   await edge.restart({})
 
   for (const page of pages) {
-    await expect.poll(() => page.evaluate('states.at(-1)')).toBe('connected')
+    await expect.poll(() => page.evaluate('states.at(-1)')).toBe('online')
   }
 
   await pages[0].evaluate(`room.channel('chat').send('Back again')`)

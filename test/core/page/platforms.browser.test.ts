@@ -38,8 +38,9 @@ afterAll(async () => {
 const transfersFile = (page: Page, identity?: string) =>
   page.evaluate(
     async ([url, name, identity]) => {
-      const ada = await (await sdk.connect(url, identity ? { identity } : {})).room(name).ready
-      const bob = await (await sdk.connect(url)).room(name).ready
+      const ada = await sdk.createClient({ edge: url, ...(identity && { identity }) }).room(name)
+        .ready
+      const bob = await sdk.createClient({ edge: url }).room(name).ready
       const received = new Promise<File>((resolve) =>
         ada.channel('files').on('file', (offer) => resolve(offer.accept())),
       )
@@ -60,15 +61,17 @@ it('a page on plain HTTP can send a file, and is told why it cannot use a room p
   const page = await onPlainHttp(await browser.page())
   expect(await transfersFile(page)).toBe('a photo')
   expect(
-    await failureOf(page, `(await sdk.connect('${edge.url}')).join('a', { password: 'b' })`),
+    await failureOf(
+      page,
+      `sdk.createClient({ edge: '${edge.url}' }).room('a', { password: 'b' }).ready`,
+    ),
   ).toMatch(/^unsupported: room passwords need crypto.subtle/)
 })
 
 it('each call names the API that it needs and the browser lacks', async () => {
   const page = await browser.page()
-  const connecting = `sdk.connect('${edge.url}')`
-  const withIdentity = `sdk.connect('${edge.url}', { identity: 'ada' })`
-  const withCalls = `sdk.connect('${edge.url}', { features: [sdk.calls] })`
+  const connecting = `sdk.createClient({ edge: '${edge.url}' }).ready`
+  const withIdentity = `sdk.createClient({ edge: '${edge.url}', identity: 'ada' }).ready`
   for (const [name, call] of [
     ['Promise.withResolvers', connecting],
     ['AbortSignal.any', connecting],
@@ -79,7 +82,7 @@ it('each call names the API that it needs and the browser lacks', async () => {
     ['navigator.locks', withIdentity],
     [
       'globalThis.RTCPeerConnection',
-      `(await (await ${withCalls}).join('a')).addMedia(new MediaStream())`,
+      `sdk.openCall((await ${connecting}).room('a')).share(new MediaStream())`,
     ],
   ] as const) {
     const [owner, key] = name.split('.')
@@ -123,7 +126,8 @@ it('a page that enters the back/forward cache leaves its room at once, and rejoi
   for (const page of [ada, bob]) {
     await page.evaluate(
       async ([url, name]) => {
-        globalThis.joinedRoom = await (await sdk.connect(url, { relayOnly: true })).room(name).ready
+        globalThis.joinedRoom = await sdk.createClient({ edge: url, relayOnly: true }).room(name)
+          .ready
       },
       [edge.url, name] as const,
     )
@@ -150,6 +154,9 @@ it('a browser without post-quantum algorithms loads them and the code for identi
   const identityCode = page.waitForRequest(/identity-manager/)
   const cryptography = page.waitForRequest(/noble/)
   await page.route(/noble/, (route) => identityCode.then(() => route.continue()))
-  await page.evaluate(async (url) => void (await sdk.connect(url, { identity: 'ada' })), edge.url)
+  await page.evaluate(
+    async (url) => void (await sdk.createClient({ edge: url, identity: 'ada' }).ready),
+    edge.url,
+  )
   await cryptography
 })

@@ -142,7 +142,7 @@ it('steps down while it is disconnected, and returns if nobody else is left', as
   adas.on('host', ({ isSelf }) => events.push(isSelf))
 
   ada.device.goOffline()
-  await team.until(() => adas.state === 'reconnecting' && bobs.host.isSelf)
+  await team.until(() => adas.state === 'offline' && bobs.host.isSelf)
   expect(adas.host.isSelf).toBe(false)
 
   await bob.run(() => bobs.close())
@@ -160,7 +160,7 @@ it('emits `change` for peers, presence, the host and the state', async () => {
     const names = [bobs.self, ...bobs.peers].map(({ presence }) => presence.name).join()
     shown = { names, isHost: bobs.host.isSelf, state: bobs.state }
   })
-  const shows = (names: string, isHost: boolean, state = 'connected') =>
+  const shows = (names: string, isHost: boolean, state = 'online') =>
     team.until(() => JSON.stringify(shown) === JSON.stringify({ names, isHost, state }))
 
   await bob.run(async () => bobs.updatePresence({ name: 'Bob' }))
@@ -219,7 +219,7 @@ it('replaces a host within a second of its noticing a stall, and for good', asyn
 
   // Ada is back before the edge has missed her.
   ada.tab.device.goOnline()
-  await until(() => ada.room.state === 'connected')
+  await until(() => ada.room.state === 'online')
   expect(rooms.map(({ host }) => host.userId)).toEqual(['bob', 'bob', 'bob', 'bob'])
 })
 
@@ -230,7 +230,7 @@ it('counts the resignations that it cannot deliver', async () => {
   // Ada's direct link to Bob still looks alive when she loses her socket.
   bob.tab.crash()
   ada.tab.device.goOffline()
-  await team.until(() => ada.room.state === 'reconnecting')
+  await team.until(() => ada.room.state === 'offline')
 
   const report = await ada.tab.run(async (waypost) => {
     await waypost.close()
@@ -249,7 +249,7 @@ it('lets a host that has resigned play on with its successor, over their direct 
   expect(ada.room.host).toMatchObject({ userId: 'bob', term: bob.room.host.term, isSelf: false })
 
   const reply = await ada.tab.run(() => ada.room.channel('grab').request({ to: ada.room.host }))
-  expect([reply, ada.room.state]).toEqual(['won', 'reconnecting'])
+  expect([reply, ada.room.state]).toEqual(['won', 'offline'])
 })
 
 it('skips a successor whose connection has stalled too', async () => {
@@ -257,7 +257,7 @@ it('skips a successor whose connection has stalled too', async () => {
   const [ada, bob, cy, di] = players
 
   stall(bob.tab)
-  await until(() => bob.room.state === 'reconnecting')
+  await until(() => bob.room.state === 'offline')
   stall(ada.tab)
   await until(() => !ada.room.host.isSelf)
 
@@ -282,13 +282,13 @@ it('gives our own entry the state of the room', async () => {
   expect(adas.everyone.map(({ state }) => state)).toEqual(['connected', 'connected'])
 
   ada.device.goOffline()
-  await team.until(() => adas.state === 'reconnecting')
+  await team.until(() => adas.state === 'offline')
 
   expect(adas.self.state).toBe('reconnecting')
   expect(adas.everyone[0]).toBe(adas.self)
 })
 
-it.each([0, 5 * SECOND])('leaves if the signal of `join` aborts after %i ms', async (delayMs) => {
+it.each([0, 5 * SECOND])('leaves if the signal of `room()` aborts after %i ms', async (delayMs) => {
   const { team, adas } = await startGame()
   const cy = await team.device('cy').open()
 

@@ -59,6 +59,6 @@ it('ranks a peer as the newest when it gains or loses the right to send', async 
   readOnlyUsers.add('ada')
   await team.advance(120 * SECOND)
   expect(rooms.map(({ host }) => host.userId)).toEqual(['eve', 'eve', 'eve'])
-  expect(rooms.map(({ state }) => state)).toEqual(['connected', 'connected', 'connected'])
+  expect(rooms.map(({ state }) => state)).toEqual(['online', 'online', 'online'])
   expect(eve.room.host.term).toBeGreaterThan(adasTerm)
 })

@@ -111,7 +111,7 @@ class RealRoom {
 
   converge(): Promise<void> {
     const seesEveryone = ({ room }: RealMember) =>
-      room.state === 'connected' &&
+      room.state === 'online' &&
       room.peers.length === this.members.length - 1 &&
       room.peers.every(({ state, presence }) => state === 'connected' && presence.name)
 

@@ -31,7 +31,7 @@ it('rejects a call with the failure that has closed the handle, or else with `cl
 it('does not blame an outage for a handle that the application has closed during it', async () => {
   const resource = new SharedResource<HandleEvents>('the poll', [], () => {})
   const [closed] = [new OpenHandle(resource), new OpenHandle(resource)]
-  resource.setState('reconnecting', new WaypostError('edge-unreachable', 'the edge is down'))
+  resource.setState('offline', new WaypostError('edge-unreachable', 'the edge is down'))
 
   await closed.close()
 

@@ -30,7 +30,7 @@ it('a stream that opens while the receiver is still loading the code for streams
   const [receiver, sender] = await Promise.all([browser.page(), browser.page()])
   const where = [edge.url, newRoom()] as const
   await receiver.evaluate(async ([url, name]) => {
-    const room = await (await sdk.connect(url, { relayOnly: true })).room(name).ready
+    const room = await sdk.createClient({ edge: url, relayOnly: true }).room(name).ready
     globalThis.received = new Promise((resolve, reject) => {
       room.channel('bytes').on('stream', async ({ readable }) => {
         new Response(readable).arrayBuffer().then(({ byteLength }) => resolve(byteLength), reject)
@@ -39,7 +39,7 @@ it('a stream that opens while the receiver is still loading the code for streams
   }, where)
 
   await sender.evaluate(async ([url, name]) => {
-    const room = await (await sdk.connect(url, { relayOnly: true })).room(name).ready
+    const room = await sdk.createClient({ edge: url, relayOnly: true }).room(name).ready
     const to = room.peers[0] ?? (await new Promise<Peer>((resolve) => room.on('join', resolve)))
     const stream = await room.channel('bytes').open({ to })
     await new Blob([new Uint8Array(1_000_000)]).stream().pipeTo(stream.writable)

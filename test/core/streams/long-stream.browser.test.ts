@@ -126,7 +126,7 @@ it('a stream of 21 MB arrives intact while the direct path breaks five times and
 
     await edge.kill()
     await edge.up()
-    await Promise.all([alice, bob].map((peer) => peer.isIn('connected')))
+    await Promise.all([alice, bob].map((peer) => peer.isIn('online')))
   }
 
   const written = await endsSpeaking(alice)

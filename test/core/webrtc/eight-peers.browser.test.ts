@@ -70,9 +70,9 @@ describe('eight pages', () => {
     })
 
     await edge.kill()
-    await each((peer) => peer.isIn('reconnecting'))
+    await each((peer) => peer.isIn('offline'))
     await edge.up()
-    await each((peer) => peer.isIn('connected'))
+    await each((peer) => peer.isIn('online'))
     await each((peer) => peer.sees(...others(peer)))
     sending = false
     const counts = await talks

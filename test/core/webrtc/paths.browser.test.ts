@@ -137,10 +137,10 @@ describe('a direct path', () => {
     const [alice, bob] = await openDirectPair()
     const before = await alice.events() // The change to the direct path has caused an `update`.
     await goesOffline(alice.page)
-    await alice.isIn('reconnecting')
+    await alice.isIn('offline')
     expect(await alice.sends('still here', { to: bob })).toBe('direct')
     await alice.page.context().setOffline(false)
-    await alice.isIn('connected')
+    await alice.isIn('online')
     await alice.sees(bob)
     await alice.sends('back')
     await bob.receives('back')

@@ -289,7 +289,7 @@ describe('mail written offline', () => {
 
 describe('mail from a page that starts offline', () => {
   /**
-   * Simulates a page served by a service worker: it is loaded first, and then calls connect()
+   * Simulates a page served by a service worker: it is loaded first, and then starts its client
    * without a network.
    */
   async function startsOffline(

@@ -133,7 +133,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeKillOp
 }
 
 function isConnectedTo(edge: LocalEdge, { waypost, room }: Person): boolean {
-  return room.state === 'connected' && waypost.status().edge === `${edge.url}/`
+  return room.state === 'online' && waypost.status().edge === `${edge.url}/`
 }
 
 /** Waits until everyone is done, and resolves to the number of those who were not in time. */

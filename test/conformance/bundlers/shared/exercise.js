@@ -1,21 +1,21 @@
 // Uses the parts of the package that depend on the bundler: lazily loaded chunks, the peer
 // dependency on Yjs, and a Web Worker. This folder is copied into each application.
 
-import { connect } from 'waypost'
+import { createClient } from 'waypost'
 import { openDht } from 'waypost/dht'
 import { openDocument } from 'waypost/documents'
 import { openCompute } from 'waypost/experimental/compute'
 
 export async function exercise(edge) {
   const name = crypto.randomUUID()
-  const [ada, bob] = await Promise.all([connect(edge, { identity: 'ada' }), connect(edge)])
-  const adasRoom = await ada.join(name)
+  const [ada, bob] = [createClient({ edge, identity: 'ada' }), createClient({ edge })]
+  const adasRoom = await ada.room(name, { password: name }).ready
   adasRoom.channel('chat').on('message', (text) => text.toUpperCase())
-  const bobsRoom = await bob.join(name)
+  const bobsRoom = await bob.room(name, { password: name }).ready
   const reply = await bobsRoom.channel('chat').request('hello', { to: ada.id })
 
-  const written = await openDocument(ada, name, { password: name })
-  const read = await openDocument(bob, name, { password: name })
+  const written = await openDocument(adasRoom).ready
+  const read = await openDocument(bobsRoom).ready
   const text = await new Promise((resolve) => {
     read.doc.getText().observe(({ target }) => resolve(target.toString()))
     written.doc.getText().insert(0, 'shared')

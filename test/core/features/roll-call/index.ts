@@ -12,9 +12,10 @@ import {
   type On,
   oncePer,
   openHandle,
-  type ReadyRoom,
   type Resource,
+  type Room,
   type RoomAccess,
+  whenReady,
   within,
 } from '../../../../client/core/index.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from './frames.ts'
@@ -44,7 +45,8 @@ export interface RollCall extends Handle {
  * const rollCall = await openRollCall(room)
  * rollCall.on('asked', (by) => console.log(`${by} is calling the roll`))
  */
-export async function openRollCall(room: ReadyRoom, options: CallOptions = {}): Promise<RollCall> {
+export async function openRollCall(room: Room, options: CallOptions = {}): Promise<RollCall> {
+  await whenReady(room, 'openRollCall', options)
   const access = getApplicationRoom(room, 'openRollCall')
   const host = getFeatureHost(access.waypost, 'roll-call')
 

@@ -3,18 +3,24 @@
 
 'use client'
 import { useEffect } from 'react'
-import { connect } from 'waypost'
-import { useRoom } from 'waypost/react'
+import { useRoom, WaypostProvider } from 'waypost/react'
 
 const edge = process.env.NEXT_PUBLIC_EDGE
-const waypost = connect(edge, { identity: 'visitor' })
 
 export default function Page() {
-  const [room] = useRoom(waypost, 'lobby')
+  return (
+    <WaypostProvider edge={edge} identity="visitor">
+      <Lobby />
+    </WaypostProvider>
+  )
+}
+
+function Lobby() {
+  const hasJoined = useRoom('lobby').state === 'online'
   useEffect(() => {
-    if (room) {
+    if (hasJoined) {
       globalThis.outcome ??= import('../shared/exercise.js').then(({ exercise }) => exercise(edge))
     }
-  }, [room])
-  return <p>{room ? 'Joined' : 'Rendered on the server'}</p>
+  }, [hasJoined])
+  return <p>{hasJoined ? 'Joined' : 'Rendered on the server'}</p>
 }
