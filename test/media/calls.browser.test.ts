@@ -20,7 +20,7 @@ interface Received {
 }
 
 declare global {
-  var member: { waypost: ReadyWaypost; room: ReadyRoom; received: Received[]; end: () => void }
+  var participant: { waypost: ReadyWaypost; room: ReadyRoom; received: Received[]; end: () => void }
   var call: RoomCall
 }
 
@@ -42,7 +42,7 @@ async function joinWithoutCall(name: string, room: string, relayOnly = false): P
     async ([url, name, roomName, relayOnly]) => {
       const waypost = await sdk.connect(url, { relayOnly })
       const room = await waypost.room(roomName, { presence: { name } }).ready
-      globalThis.member = { waypost, room, received: [], end: () => {} }
+      globalThis.participant = { waypost, room, received: [], end: () => {} }
     },
     [edge.url, name, room, relayOnly] as const,
   )
@@ -53,7 +53,7 @@ async function joinWithoutCall(name: string, room: string, relayOnly = false): P
 /** Opens the room's call, and plays what it receives. */
 const openCall = (page: Page) =>
   page.evaluate(() => {
-    const { room, received } = member
+    const { room, received } = participant
     const audio = new AudioContext()
     globalThis.call = sdk.openCall(room)
     call.on('stream', async (stream, { from, ended, metadata }) => {
@@ -94,7 +94,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
 /** Shares the camera and the microphone, with everyone or with the peer of this name. */
 const share = (page: Page, to?: string) =>
   page.evaluate(async (name) => {
-    const { room } = member
+    const { room } = participant
 
     // The resolution is low, because other tests share the CPU.
     const stream = await navigator.mediaDevices.getUserMedia({
@@ -102,19 +102,19 @@ const share = (page: Page, to?: string) =>
       video: { width: 160, height: 120 },
     })
     const peer = room.peers.find(({ presence }) => presence.name === name)
-    member.end = call.share(stream, peer && { to: [peer] })
+    participant.end = call.share(stream, peer && { to: [peer] })
   }, to)
 
 const receivedBy = (page: Page) =>
   page.evaluate(() =>
-    member.received.map(({ from, hasEnded }) => `${from}${hasEnded ? ' ended' : ''}`),
+    participant.received.map(({ from, hasEnded }) => `${from}${hasEnded ? ' ended' : ''}`),
   )
 
 /** Waits until each peer sends more video frames, and audio that is not silent. */
 async function flows(page: Page): Promise<void> {
-  const before = await page.evaluate(() => member.received.map(({ pictures }) => pictures))
+  const before = await page.evaluate(() => participant.received.map(({ pictures }) => pictures))
   await page.waitForFunction((before) => {
-    const { received } = member
+    const { received } = participant
     return received.every(({ pictures, sound }, i) => {
       const levels = new Float32Array(sound.fftSize)
       sound.getFloatTimeDomainData(levels)
@@ -126,7 +126,7 @@ async function flows(page: Page): Promise<void> {
 const sees = (page: Page, names: readonly string[]) =>
   expect.poll(async () => [...(await receivedBy(page))].sort()).toEqual(names)
 
-const reportOf = (page: Page) => page.evaluate(() => member.waypost.status().report)
+const reportOf = (page: Page) => page.evaluate(() => participant.waypost.status().report)
 
 describe('a call', () => {
   it('carries audio and video in both directions until it ends, even after a network change', async () => {
@@ -138,7 +138,7 @@ describe('a call', () => {
     await Promise.all([flows(ada), flows(bob)])
     await bob.evaluate(() => void window.dispatchEvent(new Event('online')))
     await Promise.all([flows(ada), flows(bob)])
-    await ada.evaluate(() => member.end())
+    await ada.evaluate(() => participant.end())
     await sees(bob, ['Ada ended'])
     await flows(ada)
   })
@@ -153,7 +153,7 @@ describe('a call', () => {
       await flows(page)
     }
 
-    await ada.evaluate(() => member.room.close())
+    await ada.evaluate(() => participant.room.close())
 
     for (const page of [bob, eve]) {
       await sees(page, ['Ada ended'])
@@ -167,7 +167,7 @@ describe('a call', () => {
     // Ada's offer arrives while Bob has no call that could answer it.
     const signals = await bob.evaluateHandle(() => {
       const texts: string[] = []
-      const { peers } = sdk.getFeatureHost(member.waypost, 'media')
+      const { peers } = sdk.getFeatureHost(participant.waypost, 'media')
       peers.onMessage((_from, bytes) => texts.push(new TextDecoder().decode(bytes)))
       return texts
     })
@@ -207,7 +207,7 @@ describe('a call', () => {
 
     const seen = () =>
       bob.evaluate(() =>
-        member.received.map(({ video, metadata }) => {
+        participant.received.map(({ video, metadata }) => {
           const context = document.createElement('canvas').getContext('2d')!
           context.drawImage(video, 0, 0)
           const brightest = context.getImageData(0, 0, 1, 1).data.findIndex((value) => value > 200)
@@ -257,7 +257,7 @@ describe('a call', () => {
       await join('Eve', room),
     ]
 
-    await ada.waitForFunction(() => member.room.peers.length === 2)
+    await ada.waitForFunction(() => participant.room.peers.length === 2)
     await share(ada, 'Bob')
     await sees(bob, ['Ada'])
     await flows(bob)
@@ -269,11 +269,11 @@ describe('a call', () => {
     const [hidden, room] = [newRoom(), newRoom()]
     const [eve, bob] = [await join('Eve', newRoom()), await join('Bob', room)]
     await bob.evaluate(
-      (name) => void sdk.meet(sdk.getFeatureHost(member.waypost, 'probe'), name),
+      (name) => void sdk.meet(sdk.getFeatureHost(participant.waypost, 'probe'), name),
       hidden,
     )
     await eve.evaluate(async (name) => {
-      const host = sdk.getFeatureHost(member.waypost, 'media')
+      const host = sdk.getFeatureHost(participant.waypost, 'media')
       const linked = new Promise<Endpoint>((resolve) => host.peers.onChange(resolve))
       await sdk.meet(host, name).wait()
 
@@ -290,12 +290,12 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
 
     await eve.evaluate(async (name) => {
-      member.room = await member.waypost.room(name).ready
+      participant.room = await participant.waypost.room(name).ready
     }, room)
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ peer: expect.any(String) }] })
 
     // The offer named no room, but the call still ends with the membership.
-    await eve.evaluate(() => member.room.close())
+    await eve.evaluate(() => participant.room.close())
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
   })
 
@@ -327,7 +327,7 @@ describe('a call', () => {
         media: [{ state: 'blocked', problem: expect.stringContaining('Set up a TURN server') }],
       })
 
-      await caller.evaluate(() => member.end())
+      await caller.evaluate(() => participant.end())
       await expect.poll(shown, { timeout: 5_000 }).toEqual([[], []])
     }
   })
