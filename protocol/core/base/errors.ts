@@ -25,7 +25,7 @@ export const HINTS = {
   'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':
-    'Try again when the peer is back. Only `waypost.channel()` waits, with `features: [mail]` and `auth` or an `identity`.',
+    'Try again when the peer is back. Only `waypost.channel()` waits, after `openMail(waypost)` and with `auth` or an `identity`.',
   declined: "Check the peer's listener for this channel.",
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',

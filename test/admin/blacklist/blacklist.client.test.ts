@@ -23,7 +23,7 @@ async function blacklist(id: string, untilMs: number): Promise<void> {
   expect(status).toBe(201)
 }
 
-it('join() rejects with the end time of the ban, whether or not the blacklisted client already has a pass', async () => {
+it('a join rejects with the end time of the ban, whether or not the blacklisted client already has a pass', async () => {
   await using alice = await connect(edge.url, { network: 'demo' })
   await (await alice.room('lobby').ready).close()
   await using mallory = await connect(edge.url, { network: 'demo' })

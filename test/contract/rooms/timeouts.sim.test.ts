@@ -45,13 +45,14 @@ async function startTransfer(options = {}) {
 }
 
 it('times out every call of a client that is cut off after 30 seconds', async () => {
+  const limits = { timeoutMs: 30 * SECOND } // A handle keeps trying unless it is given a timeout.
   ada.device.goOffline()
   const calls = [
     watch(ada.tab, () => ada.chat.send('hello')),
     watch(ada.tab, () => ada.chat.send('hello', { to: bob.id })),
     watch(ada.tab, () => ada.chat.request('hello', { to: bob.id })),
-    watch(ada.tab, () => ada.tab.waypost.room('elsewhere').ready),
-    watch(ada.tab, () => team.sdk.openTopic(ada.tab.waypost, 'news').ready),
+    watch(ada.tab, () => ada.tab.waypost.room('elsewhere', limits).ready),
+    watch(ada.tab, () => team.sdk.openTopic(ada.tab.waypost, 'news', limits).ready),
   ]
 
   await team.advance(30.1 * SECOND)

@@ -28,7 +28,7 @@ it('loses no message whose sender leaves as soon as its first send has resolved'
   expect(received).toEqual(['hello'])
 })
 
-it('lists the members of a large room when join() resolves', async () => {
+it('lists the members of a large room when it is ready', async () => {
   for (let joined = 0; joined < 12; joined++) {
     await scene.join(await scene.connect())
   }

@@ -71,7 +71,7 @@ describe('proof of work for a pass', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('is interrupted, and join() rejects, if the call is aborted or times out or the client closes', async () => {
+  it('is interrupted, and `ready` rejects, if the call is aborted or times out or the client closes', async () => {
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
     const aborted = codeOf(waypost.room(newRoom(), { signal: abort.signal }).ready)

@@ -161,7 +161,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await expect.poll(() => [inbox, pings], SLOW).toEqual([['hello'], ['before', 'after']])
   })
 
-  it('do not blame the edge if join() times out while the key is being derived', async () => {
+  it('do not blame the edge if a join times out while the key is being derived', async () => {
     const waypost = await openClient(edge.url)
     const derive = vi.spyOn(crypto.subtle, 'deriveBits').mockReturnValue(new Promise(() => {}))
     onTestFinished(() => derive.mockRestore())

@@ -516,7 +516,7 @@ export class Contract implements Observer {
     return hasCrashed || this.#faults.affected(this.#pages, sinceMs)
   }
 
-  /** On a healthy network, `join()` resolves with everyone who was there before. */
+  /** On a healthy network, a room becomes ready with everyone who was there before. */
   joined(membership: Membership): void {
     if (this.#isDisturbed(0)) {
       return

@@ -26,7 +26,7 @@ export async function verifyToken(
   settings: Settings,
 ): Promise<Access | Denial> {
   if (token === undefined) {
-    return new Denial('this edge needs a token; pass the `token` option to connect()')
+    return new Denial('this edge needs a token; pass the `token` option to createClient()')
   }
 
   const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
