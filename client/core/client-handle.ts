@@ -220,7 +220,7 @@ export class ClientHandle implements ApplicationSide {
 
     // The start listens to our signal, and releases whatever it has acquired.
     this.onClosing(error)
-    const saved = waitForDelays(this.api)
+    const saved = waitForDelays(this.scope)
     await Promise.allSettled([this.#starting, this.client?.close(), saved])
 
     this.onClosed(error)
