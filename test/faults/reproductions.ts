@@ -196,7 +196,7 @@ const withoutUpdates = ({ events }: Member) => events.filter((event) => event !=
 
 const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> = {
   'sleep-freezes': (stage) => sleepWithDocument(stage, ['presence', 'edit'], [2]),
-  'sleep-freezes-without-room': (stage) => sleepWithDocument(stage, ['edit'], [2]),
+  'sleep-freezes-with-one-room': (stage) => sleepWithDocument(stage, ['edit'], [2]),
   'sleep-of-others-freezes': (stage) => sleepWithDocument(stage, ['presence', 'edit'], [0, 1]),
 
   /**
