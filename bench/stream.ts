@@ -32,8 +32,8 @@ declare global {
 
 async function ours(from: Page, to: Page, port: number, path: Path, room: string, bytes: number) {
   const where = [`http://127.0.0.1:${port}/edge`, room, path === 'relay', bytes] as const
-  await to.evaluate(async ([url, name, relayOnly, bytes]) => {
-    const room = await (await sdk.connect(url, { relayOnly })).room(name).ready
+  await to.evaluate(async ([edge, name, relayOnly, bytes]) => {
+    const room = await sdk.createClient({ edge, relayOnly }).room(name).ready
     globalThis.arrived = new Promise((resolve) => {
       room.channel('bytes').on('stream', async ({ readable }) => {
         let [left, startedMs] = [bytes, 0]
@@ -49,8 +49,8 @@ async function ours(from: Page, to: Page, port: number, path: Path, room: string
     })
   }, where)
 
-  await from.evaluate(async ([url, name, relayOnly, bytes]) => {
-    const waypost = await sdk.connect(url, { relayOnly })
+  await from.evaluate(async ([edge, name, relayOnly, bytes]) => {
+    const waypost = sdk.createClient({ edge, relayOnly })
     const settled = new Promise<void>((resolve) => {
       waypost.on('status', ({ links }) => {
         if (links.some(({ via }) => via === (relayOnly ? 'relay' : 'direct'))) {

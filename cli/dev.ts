@@ -184,7 +184,7 @@ const OTHER_DEVICES_NOTE =
   'On other devices. Without HTTPS, identities, passwords and the camera do not work there.'
 
 function describeEdge(edge: string): string[] {
-  return [`dashboard  ${edge}/`, ADMIN_LINE, `your code  connect('${edge}')`]
+  return [`dashboard  ${edge}/`, ADMIN_LINE, `your code  createClient({ edge: '${edge}' })`]
 }
 
 function describeApp(edge: string, app: AppUrls): string[] {
@@ -193,6 +193,6 @@ function describeApp(edge: string, app: AppUrls): string[] {
     ...app.networkUrls.map((url) => `           ${url}   ${OTHER_DEVICES_NOTE}`),
     `dashboard  ${app.url}edge/`,
     ADMIN_LINE,
-    `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
+    `your code  createClient({ edge: '/edge' }) in the app, and '${edge}' elsewhere`,
   ]
 }

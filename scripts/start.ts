@@ -210,7 +210,7 @@ process.stdout.write(
     `  docs        ${address}/docs/\n` +
     `  HTTP API    ${address}/api.html\n` +
     `  health      ${address}/health\n` +
-    `  clients     connect('${address}')\n` +
+    `  clients     createClient({ edge: '${address}' })\n` +
     `  state       ${STATE_FOLDER} (delete it to begin anew)\n` +
     '  admin       The dashboard asks for the ADMIN_TOKEN in .dev.vars.\n\n' +
     'Stop with Ctrl-C.\n',

@@ -1,29 +1,26 @@
 // The chat from Waypost's README.
 
-import { connect } from '../../client/index.ts'
+import { createClient } from '../../client/index.ts'
 import { run } from './chat.ts'
 
 run({
   async host(name) {
-    const connecting = connect('/edge')
-    const room = await connecting.join(name, { presence: { name: 'Host' } })
+    const waypost = createClient({ edge: '/edge' })
+    const room = waypost.room(name, { presence: { name: 'Host' } })
     const chat = room.channel('chat')
     chat.on('message', () => chat.send('Welcome'))
 
-    const waypost = await connecting
+    await room.ready
     return () => waypost.close()
   },
 
   async join(name, { answered, direct }) {
-    const connecting = connect('/edge')
-    const room = await connecting.join(name, { presence: { name: 'Guest' } })
+    const waypost = createClient({ edge: '/edge' })
+    const room = waypost.room(name, { presence: { name: 'Guest' } })
     const chat = room.channel('chat')
     chat.on('message', answered)
 
-    const sent = chat.send('Hello')
-
-    const waypost = await connecting
     waypost.on('status', ({ links }) => links.some(({ via }) => via === 'direct') && direct())
-    await sent
+    await chat.send('Hello')
   },
 })

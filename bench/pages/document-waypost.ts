@@ -2,13 +2,13 @@
 // the device.
 
 import { openDocument } from '../../client/documents/index.ts'
-import { connect } from '../../client/index.ts'
+import { createClient } from '../../client/index.ts'
 import { run } from './editor.ts'
 
 /** A result of `crypto.randomUUID()`, as the guide recommends. */
 const PASSWORD = '7c0f6a52-93d1-4b8e-a6f4-2d5e81c3b907'
 
 run(async (server, name) => {
-  const connecting = connect(`${server}/edge`, { identity: 'me' })
-  return openDocument(connecting, name, { password: PASSWORD })
+  const waypost = createClient({ edge: `${server}/edge`, identity: 'me' })
+  return openDocument(waypost.room(name, { password: PASSWORD }))
 })

@@ -1,6 +1,6 @@
 // Gives the stream benchmark access to the client. That benchmark runs the rest of its code with
 // `page.evaluate()`.
 
-import { connect } from '../../client/index.ts'
+import { createClient } from '../../client/index.ts'
 
-Object.assign(globalThis, { sdk: { connect } })
+Object.assign(globalThis, { sdk: { createClient } })

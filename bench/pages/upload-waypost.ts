@@ -1,6 +1,6 @@
 // The guest sends a file to the host, and meanwhile times chat messages that the host echoes.
 
-import { connect } from '../../client/index.ts'
+import { createClient } from '../../client/index.ts'
 import { run } from './chat.ts'
 import { checkSize, fileOf, wantedBytes } from './file.ts'
 
@@ -13,23 +13,22 @@ declare global {
 
 run({
   async host(name) {
-    const connecting = connect('/edge')
-    const room = await connecting.join(name)
+    const waypost = createClient({ edge: '/edge' })
+    const room = waypost.room(name)
     const [files, chat] = [room.channel<number>('files'), room.channel<number>('chat')]
     files.on('file', async (offer) => files.send((await offer.accept()).size))
     chat.on('message', (index) => void chat.send(index))
 
-    const waypost = await connecting
+    await room.ready
     return () => waypost.close()
   },
 
   async join(name, { answered, direct }) {
-    const connecting = connect('/edge')
-    const room = await connecting.join(name)
+    const waypost = createClient({ edge: '/edge' })
+    const room = waypost.room(name)
     const [files, chat] = [room.channel<number>('files'), room.channel<number>('chat')]
     const receivedBytes = new Promise<number>((resolve) => files.on('message', resolve))
 
-    const waypost = await connecting
     await new Promise<void>((resolve) => {
       waypost.on('status', ({ links }) => links.some(({ via }) => via === 'direct') && resolve())
     })

@@ -30,6 +30,7 @@ import { showProgress } from '../output.ts'
 const SILENCE_MS = 15_000
 /** A call that takes longer fails its step. This is not a goal, so it is generous. */
 const LIMITS = { timeoutMs: 20_000 }
+const DOCUMENT_OPTIONS = { ...LIMITS, listed: false }
 const POLL_EVERY_MS = 20
 /** A DHT record cannot be deleted, so we let it expire soon. The same goes for unreceived mail. */
 const LIFETIME_MS = 600_000
@@ -72,7 +73,7 @@ const STEPS: readonly Step[] = [
   {
     title: 'Reopen the document',
     needs: 'Save a document',
-    run: (journey) => journey.reopenPrivateDocument(),
+    run: (journey) => journey.reopenDocument(),
   },
   {
     title: 'Read the DHT record',
@@ -269,7 +270,7 @@ class Journey {
 
   async reopenDocument(): Promise<Result> {
     const reader = await this.#connect()
-    const document = await openDocument(reader, this.#inviteUrl, { ...LIMITS, listed: false }).ready
+    const document = await openPrivateDocument(reader, this.#inviteUrl, DOCUMENT_OPTIONS).ready
     await document.sync(LIMITS)
     this.#requireContent(document.doc.getText().toString())
 
@@ -337,6 +338,7 @@ class Journey {
     const { url, network } = this.#platform
     const identity = name === undefined ? undefined : { name, directory: this.#directory }
     const client = createClient({
+      ...LIMITS,
       edge: url.href,
       network,
       relayOnly: true,
@@ -355,8 +357,7 @@ class Journey {
   }
 
   async #openOwnDocument() {
-    return openPrivateDocument(await this.#connect('author'), NAME, { ...LIMITS, listed: false })
-      .ready
+    return openPrivateDocument(await this.#connect('author'), NAME, DOCUMENT_OPTIONS).ready
   }
 
   #requireContent(actual: unknown): void {

@@ -28,7 +28,7 @@ const EXIT_WAIT_MS = 5_000
  * Our API begins every error about an invalid argument with the name of the function. These are the
  * functions that receive this command's options.
  */
-const FUNCTION_NAME = /^(?:startPeer|connect|configure): /
+const FUNCTION_NAME = /^(?:startPeer|createClient|configure): /
 
 export async function peer(edges: readonly string[], flags: Flags): Promise<void> {
   if (edges.length === 0) {

@@ -75,9 +75,8 @@ async function chat(simulation: Simulation): Promise<Measurement> {
   const meters = await visit(simulation, async () => {
     const users = await arrive(simulation, USERS, async (user) => {
       const waypost = await simulation.connect(user)
-      const channel = (await waypost.room('lobby', { presence: { name: user } }).ready).channel(
-        'chat',
-      )
+      const room = await waypost.room('lobby', { presence: { name: user } }).ready
+      const channel = room.channel('chat')
       channel.on('message', (_, { via }) => paths.push(via))
 
       return { waypost, channel }
@@ -113,10 +112,8 @@ async function documents(simulation: Simulation): Promise<Measurement> {
   const meters = await visit(simulation, async () => {
     const users = await arrive(simulation, USERS, async (user) => {
       const waypost = await simulation.connect(user)
-      return {
-        waypost,
-        notes: await openDocument(waypost.room('notes', { password: 'correct horse' })).ready,
-      }
+      const room = await waypost.room('notes', { password: 'correct horse' }).ready
+      return { waypost, notes: await openDocument(room).ready }
     })
     let typed = 0
     await simulation.run(simulation.visitSeconds, (second) => {

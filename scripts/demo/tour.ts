@@ -394,7 +394,7 @@ const outage: Step = {
     await narrator.untilAll(
       'every peer noticed the outage',
       peers,
-      ({ news }) => news.state === 'reconnecting',
+      ({ news }) => news.state === 'offline',
     )
 
     const sender = network.first('phone')
@@ -429,7 +429,7 @@ const outage: Step = {
     await narrator.untilAll(
       'the edge is back, and every peer reconnected',
       peers,
-      ({ news }) => news.state === 'connected',
+      ({ news }) => news.state === 'online',
     )
 
     await sender.news.send('The edge is back.', PATIENT)

@@ -1,10 +1,12 @@
 // An application with logins, whose only route for Waypost is the login handler.
 
-import type { ReadyWaypost } from '../../client/index.ts'
+import { onTestFinished } from 'vitest'
+import type { ReadyWaypost, Waypost } from '../../client/index.ts'
 import { type Backend, createBackend, type LoginAccess } from '../../client/server/index.ts'
 import type { LoginGrant, LoginRequest } from '../../protocol/core/access/login.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { openClient } from '../support/clients.ts'
+import { createTestClient } from '../support/connect.ts'
 import type { NodeOptions } from '../support/relay-client.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { deviceDirectory } from '../support/users.ts'
@@ -55,6 +57,15 @@ export class Browser {
 
   connect(options: NodeOptions = {}): Promise<ReadyWaypost> {
     return openClient(this.#edge, { auth: this.auth, directory: this.directory, ...options })
+  }
+
+  /** Unlike `connect`, returns at once, and lets the client keep trying. */
+  createClient(options: NodeOptions = {}): Waypost {
+    const ownOptions = { auth: this.auth, directory: this.directory, ...options }
+    const waypost = createTestClient(this.#edge, ownOptions)
+    onTestFinished(() => waypost.close())
+
+    return waypost
   }
 
   /** Calls the handler as someone who has this browser's cookie, but uses no client. */

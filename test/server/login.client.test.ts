@@ -1,11 +1,11 @@
-// Tests `connect(edge, { auth })` against `backend.authorize()`. login-theft.client.test.ts covers
-// stolen devices, and login.browser.test.ts covers pages.
+// Tests the option `auth` against `backend.authorize()`. login-theft.client.test.ts covers stolen
+// devices, and login.browser.test.ts covers pages.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
 import { openPrivateDocument } from '../../client/documents/index.ts'
-import { type LoggedInWaypost } from '../../client/index.ts'
+import type { LoggedInWaypost } from '../../client/index.ts'
 import { getUsers } from '../../client/users/index.ts'
 import {
   listDevices,
@@ -74,6 +74,30 @@ describe('a page load', () => {
 
     laptop.isOffline = false
     await offline.room('acme/board').ready
+  })
+
+  it('keeps trying on a new device while the handler is down, and then joins', async () => {
+    const adaId = newUser('ada')
+    const browser = await loggedIn(adaId)
+    browser.isOffline = true
+
+    const waypost = browser.createClient()
+    const room = waypost.room('acme/board')
+    const states: unknown[] = []
+    room.on('state', (state, error) => states.push([state, error?.code]))
+    const joining = room.ready
+
+    await expect.poll(() => room.error?.message).toContain('the login handler failed')
+    expect([waypost.state, waypost.error, waypost.id]).toEqual(['offline', room.error, undefined])
+
+    browser.isOffline = false
+    await joining
+
+    expect(waypost).toMatchObject({ state: 'online', error: undefined, userId: adaId })
+    expect(states).toEqual([
+      ['offline', 'edge-unreachable'],
+      ['online', undefined],
+    ])
   })
 
   it("knows the user's claims before any join, follows them, and has them offline", async () => {
@@ -226,6 +250,55 @@ describe('a page load', () => {
     })
 
     expect(waypost.userId).toBe(session?.userId)
+  })
+})
+
+describe('a client with `userId`', () => {
+  /** Returns a browser that has stored the identity of this user, who is still logged in. */
+  async function usedBy(userId: string): Promise<Browser> {
+    const browser = await loggedIn(userId)
+    await (await browser.connect({ userId })).close()
+    return browser
+  }
+
+  it('closes with its rooms, and opens no identity, if the handler names another user', async () => {
+    const browser = await usedBy(newUser('ada'))
+    const onSignedOut = vi.fn()
+
+    const waypost = browser.createClient({ userId: newUser('bob'), onSignedOut })
+
+    expect(await codeOf(waypost.room('acme/board').ready)).toBe('signed-out')
+    expect(waypost).toMatchObject({ state: 'closed', id: undefined, userId: undefined })
+    await expect.poll(() => onSignedOut.mock.calls).toEqual([[waypost.error]])
+  })
+
+  it("waits for the handler instead of starting offline as the device's last user", async () => {
+    const bobId = newUser('bob')
+    const browser = await (await usedBy(newUser('ada'))).logIn(bobId)
+    browser.isOffline = true
+
+    const waypost = browser.createClient({ userId: bobId })
+    const starting = waypost.ready
+
+    await expect.poll(() => waypost.error?.code).toBe('edge-unreachable')
+    expect(waypost).toMatchObject({ state: 'offline', id: undefined, userId: undefined })
+
+    browser.isOffline = false
+    expect((await starting).userId).toBe(bobId)
+  })
+
+  it('starts offline as that user, and closes once the handler names another', async () => {
+    const adaId = newUser('ada')
+    const browser = await (await usedBy(adaId)).logIn(newUser('bob'))
+    browser.isOffline = true
+
+    const waypost = await browser.connect({ userId: adaId })
+    const closed = closeErrorOf(waypost)
+    expect(waypost.userId).toBe(adaId)
+
+    browser.isOffline = false
+    expect(await codeOf(waypost.room('acme/board').ready)).toBe('signed-out')
+    expect(await closed).toMatchObject({ code: 'signed-out' })
   })
 })
 
@@ -405,7 +478,7 @@ describe('ending a login', () => {
     await browser.backend.revoke(adaId)
 
     await expect.poll(() => lost.error?.code).toBe('not-allowed')
-    await expect.poll(() => kept.state).toBe('connected')
+    await expect.poll(() => kept.state).toBe('online')
   })
 
   it('says so if it cannot be done without `loggedInAt`', async () => {

@@ -9,7 +9,7 @@ import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import { listDocuments, openDocument, openPrivateDocument } from '../../client/documents/index.ts'
+import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { findRoomAccess } from '../../client/documents/room-document.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
@@ -76,10 +76,7 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   expect([ada, bob, ...readers].map(({ role }) => role)).toEqual(['write', 'write', 'read', 'read'])
   expect(readers.map(({ error }) => error)).toEqual([undefined, undefined])
 
-  expect(ada.members.list()).toEqual([])
-  await expect(ada.members.invite('read')).rejects.toThrow('no admins or member list')
   await expect(ada.delete()).rejects.toMatchObject({ code: 'not-allowed' })
-  await expect(ada.members.add({ userId: 'eve' }, 'read')).rejects.toThrow('no admins')
 })
 
 it('gives neither key nor socket to a user whose token does not cover the room', async () => {
@@ -238,8 +235,8 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   onTestFinished(() => requests.mockRestore())
   const reloaded = await openUser(edge.url, ada)
   const [listed] = await listDocuments(reloaded)
-  expect(listed).toMatchObject({ name: room, room, url: original.url })
-  await (await openPrivateDocument(reloaded, original.url).ready).sync()
+  expect(listed).toMatchObject({ name: room, room, id: original.id })
+  await openDocument(reloaded.room(room)).sync()
   await reloaded.close()
   expect(requests.mock.calls.filter(([url]) => /\/document\?/.test(String(url)))).toEqual([])
 
@@ -281,7 +278,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
 
   proxy.refuse()
   await expect
-    .poll(() => writer.document.state === 'connected' || reader.document.state === 'connected')
+    .poll(() => writer.document.state === 'online' || reader.document.state === 'online')
     .toBe(false)
   body(writer.document).insert(0, 'direct')
   await shows(reader.document, 'direct')

@@ -3,6 +3,7 @@
 // document, becomes a *task* (network-tasks.ts and storage-tasks.ts), which tasks.ts supervises and
 // restarts. The peer's *admins* can add and remove documents and content while it runs.
 
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { configure } from '../../connections/index.ts'
 import { getFeatureHost, type ReadyWaypost } from '../../core/index.ts'
 import { createClient } from '../index.ts'
@@ -29,8 +30,8 @@ export async function startPeer(
 
   const { diskMb = DISK_MB, admins = [], log = () => {} } = options
 
-  const waypost = await createClient({ edge, identity: 'peer', ...withoutPeerOptions(options) })
-    .ready
+  const defaults = { identity: 'peer', timeoutMs: DEFAULT_TIMEOUT_MS }
+  const waypost = await createClient({ edge, ...defaults, ...withoutPeerOptions(options) }).ready
   try {
     await limitBandwidth(waypost, options)
 

@@ -49,7 +49,7 @@ it("closes all sockets of a removed device, and none of its owner's", async () =
   const [hostile, honest] = [await openAll(phone), await openAll(laptop)]
   await expect
     .poll(() => [...hostile, ...honest].map(({ state }) => state))
-    .toEqual(Array(6).fill('connected'))
+    .toEqual(Array(6).fill('online'))
 
   const compat = new WebSocket(`${edge.url.replace('http', 'ws')}/compat/y-webrtc?token=${token}`)
   await new Promise((resolve) => compat.addEventListener('open', resolve))
@@ -78,7 +78,7 @@ it('does not let a removed device delete a document', async () => {
 
   expect(await codeOf(stolen.delete())).toBe('not-allowed')
   await notes.sync()
-  expect(notes.state).toBe('connected')
+  expect(notes.state).toBe('online')
 })
 
 it('replaces an identity whose budget the thief has used up', async () => {

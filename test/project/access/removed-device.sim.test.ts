@@ -70,7 +70,7 @@ it("ends the thief's direct link in a hibernating room, and leaves the owner alo
   await removePhone()
   await team.advance(SOON_MS)
 
-  expect(stolen.state).not.toBe('connected')
+  expect(stolen.state).not.toBe('online')
   expect(directLinks(bob)).toBe(0)
   expect(hall.peers).toHaveLength(1)
   expect(changes).toEqual([])
@@ -133,7 +133,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
     TEST_RATE_PEER_PER_SECOND: 0,
   })
 
-  const rooms: Awaited<ReturnType<ReadyWaypost['join']>>[] = []
+  const rooms: ReadyRoom[] = []
   for (let index = 0; index < OBJECTS_PER_USER_MAX + 10; index++) {
     thief.start((waypost) =>
       waypost.room(`room ${index}`).ready.then(
@@ -143,7 +143,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
     )
   }
 
-  const connected = () => rooms.filter(({ state }) => state === 'connected').length
+  const connected = () => rooms.filter(({ state }) => state === 'online').length
   await team.until(() => connected() > OBJECTS_PER_USER_MAX - 10)
   await team.advance(2 * SECOND)
 
@@ -154,7 +154,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
 
   const hall = await join(laptop)
   await team.advance(SETTLE_MS)
-  expect(hall.state).toBe('connected')
+  expect(hall.state).toBe('online')
 })
 
 it('writes no row when a user returns to a room', async () => {

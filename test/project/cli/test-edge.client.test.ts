@@ -27,7 +27,7 @@ it('shows a client as reconnecting to its peers after setOnline() has taken it o
 
   edge.setOnline(alice, false)
   await expect.poll(() => room.peers[0]?.state).toBe('reconnecting')
-  expect(room.state).toBe('connected')
+  expect(room.state).toBe('online')
   edge.setOnline(alice, true)
   await expect.poll(() => room.peers[0]?.state).toBe('connected')
 })
@@ -78,7 +78,7 @@ it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the bi
 
   try {
     await expect.poll(() => output).toContain('Waypost is running')
-    expect(output).toContain(`connect('http://localhost:${port}/edge')`)
+    expect(output).toContain(`createClient({ edge: 'http://localhost:${port}/edge' })`)
 
     for (const path of ['/', '/edge/']) {
       expect(await (await fetch(`http://127.0.0.1:${port}${path}`)).text()).toContain('<title>')

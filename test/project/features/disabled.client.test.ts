@@ -8,8 +8,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { openAgreement } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
-
+import { openDocument, openPrivateDocument } from '../../../client/documents/index.ts'
 import { openPrivateRoutes } from '../../../client/private/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
@@ -36,9 +35,9 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
     .rejects.toMatchObject(refusal)
   await expect.soft(openTopic(waypost, 'news').ready).rejects.toMatchObject(refusal)
 
-  // A document opens without the edge, and reports the refusal later.
-  const document = await openDocument(waypost.room('notes', { password: 'a long password' })).ready
-  await expect.poll(() => document.error).toMatchObject(refusal)
+  const room = waypost.room('notes', { password: 'a long password' })
+  await expect.soft(openDocument(room).ready).rejects.toMatchObject(refusal)
+  await expect.soft(openPrivateDocument(waypost, 'notes').ready).rejects.toMatchObject(refusal)
 })
 
 it('refuses agreements and private routes, and shows the setting that would enable them', async () => {

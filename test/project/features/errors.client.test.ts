@@ -31,7 +31,7 @@ async function expectCause(
   await using waypost = await openClient(url, { identity: 'ada', directory })
   const to = (await openClient(url)).id
   const calls = {
-    join: () => waypost.room('lobby', limit).ready,
+    room: () => waypost.room('lobby', limit).ready,
     topic: () => openTopic(waypost, 'news', limit).ready,
     document: async () =>
       (await openPrivateDocument(waypost, 'notes', limit).ready).members.invite('read', limit),
@@ -139,7 +139,7 @@ it('logs the state of rooms and links with `debug`, but no secrets or contents',
   const [room] = [await ada.room('lobby', options).ready, await bob.room('lobby', options).ready]
   await expect.poll(() => room.peers).toHaveLength(1)
   await room.channel('chat').send('secret message')
-  await expect.poll(() => lines.join('\n')).toContain("room 'lobby': connected, peers: 1")
+  await expect.poll(() => lines.join('\n')).toContain("room 'lobby': online, peers: 1")
   await ada.close()
   expect(lines.join('\n')).toMatch(
     new RegExp(`online over websocket.*link to ${bob.id}.*client: closed`, 's'),

@@ -36,17 +36,17 @@ const kind = <Opened extends Handle>(each: Kind<Opened>) => each as Kind<Handle>
 
 const KINDS = {
   room: kind({
-    open: (waypost, name, options) => waypost.room(name, options).ready,
+    open: async (waypost, name, options) => waypost.room(name, options).ready,
     use: (room) => room.channel('chat').send('hello'),
     conflicting: { password: 'another' },
   }),
   topic: kind({
-    open: (waypost, name, options) => openTopic(waypost, name, options).ready,
+    open: async (waypost, name, options) => openTopic(waypost, name, options).ready,
     use: (topic) => topic.send('hello'),
     conflicting: { schema: schemaOf() },
   }),
   document: kind({
-    open: (waypost, name, options) => openPrivateDocument(waypost, name, options).ready,
+    open: async (waypost, name, options) => openPrivateDocument(waypost, name, options).ready,
     use: (document) => document.members.invite('read'),
     conflicting: { version: 2 },
   }),
@@ -87,7 +87,7 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
   async function openTwo() {
     const [waypost, name] = [await openClient(edge.url), newRoom()]
     const [first, second] = await Promise.all([open(waypost, name), open(waypost, name)])
-    await expect.poll(() => [first.state, second.state]).toEqual(['connected', 'connected'])
+    await expect.poll(() => [first.state, second.state]).toEqual(['online', 'online'])
 
     return { waypost, name, first, second }
   }
@@ -103,7 +103,7 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     await use(second)
     expect([ofFirst.mock.calls, ofSecond.mock.calls]).toEqual([[['closed', undefined]], []])
     expect([second.state, second.error, second.signal.aborted]).toEqual([
-      'connected',
+      'online',
       undefined,
       false,
     ])
@@ -188,7 +188,7 @@ describe('handles on a room', () => {
     expect([codes, received.mock.calls[0]?.[0], second.state]).toEqual([
       ['none', 'closed'],
       'bye',
-      'connected',
+      'online',
     ])
   })
 
@@ -216,7 +216,7 @@ describe('handles on a room', () => {
     const { first, second } = await meet()
     const [closing, staying] = await Promise.all([openCompute(first), openCompute(second)])
     await first.close()
-    expect([closing.state, staying.state]).toEqual(['closed', 'connected'])
+    expect([closing.state, staying.state]).toEqual(['closed', 'online'])
   })
 })
 
@@ -228,7 +228,7 @@ describe('handles on an agreement', () => {
     expect([code, await wrong(), agreement.state]).toEqual([
       'unverified',
       'unverified',
-      'connected',
+      'online',
     ])
   })
 
@@ -265,7 +265,7 @@ describe('handles on a document', () => {
       [true, true],
       'Hello',
     ])
-    await expect(openPrivateDocument(waypost, 'notes', { doc: new Y.Doc() }).ready).rejects.toThrow(
+    expect(() => openPrivateDocument(waypost, 'notes', { doc: new Y.Doc() })).toThrow(
       'another `doc`',
     )
   })
@@ -300,7 +300,7 @@ describe('handles on a document', () => {
     expect(bob.members.list().map(({ id }) => id)).not.toContain(waypost.id)
     await expect(bob.members.invite('read')).rejects.toBe(bob.error)
     const again = await openPrivateDocument(waypost, await ada.members.invite('write')).ready
-    await expect.poll(() => [again.state, again.role]).toEqual(['connected', 'write'])
+    await expect.poll(() => [again.state, again.role]).toEqual(['online', 'write'])
   })
 })
 
@@ -313,7 +313,7 @@ it('all handles with a connection report an outage and the recovery, and peers r
   )
   const areAll = (state: string) =>
     expect.poll(() => handles.map((each) => each.state)).toEqual(handles.map(() => state))
-  await areAll('connected')
+  await areAll('online')
   const listeners = handles.map((handle) => {
     const listener = vi.fn()
     handle.on('state', listener)
@@ -324,14 +324,14 @@ it('all handles with a connection report an outage and the recovery, and peers r
   const updated = vi.fn()
   room.on('update', updated)
   await edge.kill()
-  await areAll('reconnecting')
+  await areAll('offline')
   await expect.poll(() => updated.mock.lastCall?.[0]).toMatchObject({ via: undefined })
   expect(before?.via).toBe('relay')
   await edge.up()
-  await areAll('connected')
+  await areAll('online')
   await expect.poll(() => updated.mock.lastCall?.[0]).toMatchObject({ via: 'relay' })
 
   for (const { mock } of listeners) {
-    expect(mock.calls.map(([state]) => state)).toEqual(['reconnecting', 'connected'])
+    expect(mock.calls.map(([state]) => state)).toEqual(['offline', 'online'])
   }
 })

@@ -17,7 +17,7 @@ const join = (tab: Tab) => tab.run((waypost) => waypost.room('lobby').ready)
 describe('a call that needs a feature', () => {
   it('names the import', async () => {
     const ada = await team.device('ada').open(BARE)
-    const room = await join(ada)
+    await join(ada)
     const channel = ada.waypost.channel('dm')
     const hintOf = (call: () => unknown) =>
       ada.run(async () => {
@@ -30,19 +30,10 @@ describe('a call that needs a feature', () => {
         return 'no error'
       })
 
-    const mail = "import { mail } from 'waypost/mail'"
+    const mail = "`openMail(waypost)`, from 'waypost/mail'"
     expect(await hintOf(() => channel.send('hello', { to: BOB }))).toContain(mail)
     expect(await hintOf(() => channel.send('hello', { to: BOB, ttlMs: 1_000 }))).toContain(mail)
-    expect(await hintOf(() => channel.on('receipt', () => {}))).toContain(mail)
-
-    const calls = "import { calls } from 'waypost/calls'"
-    expect(await hintOf(() => room.addMedia({} as never))).toContain(calls)
-    expect(await hintOf(() => room.on('media', () => {}))).toContain(calls)
-
-    const edges = ['https://one.example/edge', 'https://two.example/edge']
-    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain(
-      "{ failover } from 'waypost'",
-    )
+    expect(await hintOf(() => team.sdk.openMailHistory(ada.waypost, 'dm'))).toContain(mail)
   })
 })
 

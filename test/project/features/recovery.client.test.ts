@@ -63,7 +63,7 @@ it('reports a failing token endpoint as the cause when topics, agreements and ma
   )
   const opening = openTopic(waypost, 'news').ready
   endpoint.status = 200
-  expect((await opening).state).toBe('connected')
+  expect((await opening).state).toBe('online')
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 })
 
@@ -74,7 +74,7 @@ it('rejects topic, agreement and mail calls when the token endpoint refuses, and
     Array(3).fill({ code: 'not-allowed', message: expect.stringContaining('403') }),
   )
 
-  // One token is requested to enrol the device in connect(), one for the topic, and one that names
+  // One token is requested to enrol the device at its start, one for the topic, and one that names
   // no room.
   expect(endpoint.requests).toBe(3)
 })
@@ -129,24 +129,24 @@ it.each(['websocket', 'http'])(
     const source = `import { once } from 'node:events'
     import { openAgreement } from './client/agreement/index.ts'
     import { getFeatureHost } from './client/core/index.ts'
-    import { openDocument } from './client/documents/index.ts'
+    import { openPrivateDocument } from './client/documents/index.ts'
     import { openTopic } from './client/topics/index.ts'
     import { connect } from './test/support/relay-client.ts'
     import { TokenEndpoint } from './test/support/tokens.ts'
     const [url, directory, name] = process.argv.slice(1)
     const endpoint = new TokenEndpoint(200)
     const waypost = await connect(url, { token: endpoint.token, identity: 'bob', directory })
-    await openAgreement(await waypost.join('vote'))
-    await openTopic(waypost, 'news')
-    const notes = await openDocument(waypost, 'notes')
+    await openAgreement(await waypost.room('vote').ready)
+    await openTopic(waypost, 'news').ready
+    const notes = await openPrivateDocument(waypost, 'notes').ready
     await notes.members.invite('read')
     console.log(waypost.status().transport)
     await once(process.stdin.resume(), 'end')
-    const pending = [getFeatureHost(waypost, 'test').edge.fetch('v1/bootstrap'), waypost.join(name)]
+    const pending = [getFeatureHost(waypost, 'test').edge.fetch('v1/bootstrap'), waypost.room(name).ready]
     for (const call of pending) call.catch(() => {})
     await new Promise((resolve) => setTimeout(resolve, 300))
     endpoint.status = 'hangs'
-    waypost.join('another').catch(() => {})
+    waypost.room('another')
     await new Promise((resolve) => setTimeout(resolve, 300))
     const closingAtMs = performance.now()
     process.on('exit', () => console.log(Math.round(performance.now() - closingAtMs)))

@@ -5,10 +5,10 @@ import { expect, it } from 'vitest'
 import { bundlePackageOnce, ChatPage } from '../../support/chat-page.ts'
 
 /**
- * Every build has these: the reports, and a chunk with the checks of users, which `auth`, `token`
- * and `identity` load.
+ * Every build has these as chunks: the failover that a list of edges loads, the reports, and the
+ * checks of users, which `auth`, `token` and `identity` load.
  */
-const ALWAYS = ['monitoring', 'users']
+const ALWAYS = ['failover', 'monitoring', 'users']
 
 async function contentsOf(source?: string) {
   const page = await ChatPage.build(source)
@@ -34,15 +34,16 @@ it("a chat's build contains no feature that it does not import", async () => {
 })
 
 it.each([
-  { name: 'mail', entry: 'waypost/mail', adds: ['mail'] },
-  { name: 'calls', entry: 'waypost/calls', adds: ['connections', 'media'] },
-  { name: 'failover', entry: 'waypost', adds: ['failover'] },
-  { name: 'connections', entry: 'waypost/experimental/network', adds: ['connections'] },
-])('importing $name adds only $adds', async ({ name, entry, adds }) => {
+  { name: 'openMail', entry: 'waypost/mail', adds: ['mail'] },
+  { name: 'openCall', entry: 'waypost/calls', argument: 'room', adds: ['connections', 'media'] },
+  { name: 'enableConnections', entry: 'waypost/experimental/network', adds: ['connections'] },
+])('importing $name adds only $adds', async ({ name, entry, argument = 'waypost', adds }) => {
   const { features } = await contentsOf(`
-    import { connect } from 'waypost'
+    import { createClient } from 'waypost'
     import { ${name} } from '${entry}'
-    await connect('/edge', { features: [${name}] })`)
+    const waypost = createClient({ edge: '/edge' })
+    const room = waypost.room('lobby')
+    ${name}(${argument})`)
 
   expect(features).toEqual([...ALWAYS, ...adds].sort())
 })

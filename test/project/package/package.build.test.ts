@@ -139,7 +139,7 @@ describe('the package', () => {
   it('has types that compile without `skipLibCheck`', () => {
     writeFileSync(
       join(consumer, 'use.ts'),
-      `import { connect } from 'waypost'\nexport const start: typeof connect = connect\nexport { edge } from 'waypost/edge'\n`,
+      `import { createClient } from 'waypost'\nexport const start: typeof createClient = createClient\nexport { edge } from 'waypost/edge'\n`,
     )
     checkTypes(consumer, 'use.ts')
   })
@@ -153,10 +153,10 @@ describe('the package', () => {
     )
     app.write(
       'main.ts',
-      `import { connect } from 'waypost'
+      `import { createClient } from 'waypost'
       import { openCompute } from 'waypost/experimental/compute'
       const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
-      await openCompute(await (await connect('/edge')).join('tasks'), { worker })`,
+      await openCompute(createClient({ edge: '/edge' }).room('tasks'), { worker })`,
     )
 
     expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)
@@ -165,14 +165,15 @@ describe('the package', () => {
   it('loads with both import and require', () => {
     const load = (...args: string[]) =>
       spawnSync(process.execPath, [...args], { cwd: consumer, encoding: 'utf8' }).stdout
-    expect(load('-p', `typeof require('waypost').connect`)).toBe('function\n')
-    const code = `import { connect } from 'waypost'; console.log(typeof connect)`
+    expect(load('-p', `typeof require('waypost').createClient`)).toBe('function\n')
+    const code = `import { createClient } from 'waypost'; console.log(typeof createClient)`
     expect(load('--input-type=module', '-e', code)).toBe('function\n')
   })
 
   it('`waypost/node` starts without its optional dependencies, and reports that they are missing', () => {
-    const code = `import { connect } from 'waypost/node'
-      console.log((await connect('http://127.0.0.1:9')).status().report.node.webrtc)`
+    const code = `import { createClient } from 'waypost/node'
+      const waypost = await createClient({ edge: 'http://127.0.0.1:9' }).ready
+      console.log(waypost.status().report.node.webrtc)`
     const options = { cwd: consumer, encoding: 'utf8' } as const
     expect(spawnSync(process.execPath, ['--input-type=module', '-e', code], options).stdout).toBe(
       'missing\n',
@@ -285,7 +286,7 @@ export default {
     }
   })
 
-  it('adds almost nothing to the bundle of an application that does not use `connect`', async () => {
+  it('adds almost nothing to the bundle of an application that does not use `createClient`', async () => {
     const small = await bundledLength(
       `import { identities, WaypostError } from 'waypost'; globalThis.kept = [identities, WaypostError]`,
     )

@@ -158,7 +158,7 @@ const CAUGHT: readonly Case[] = [
   },
   {
     rule: 'features',
-    what: 'connect() importing the inside of a feature',
+    what: 'createClient() importing the inside of a feature',
     files: { 'client/create-client.ts': `import './mail/mail.ts'` },
   },
   {

@@ -14,11 +14,12 @@ import { copyWithout, featuresOf } from './copy-without.ts'
 const LAYERS = ['cli', 'client', 'workers', 'durable-objects']
 
 const CHAT = `
-import { connect } from './dist/client/index.js'
-const [ada, bob] = [await connect(process.argv[2]), await connect(process.argv[2])]
-const room = await bob.join('room')
+import { createClient } from './dist/client/index.js'
+const edge = process.argv[2]
+const [ada, bob] = [createClient({ edge }), createClient({ edge })]
+const room = await bob.room('room').ready
 const received = new Promise((resolve) => room.channel('chat').on('message', resolve))
-await (await ada.join('room')).channel('chat').send('hello')
+await (await ada.room('room').ready).channel('chat').send('hello')
 console.log(await received)
 await Promise.all([ada.close(), bob.close()])
 `
