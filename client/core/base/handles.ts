@@ -249,6 +249,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   /** The object that the application holds, once `expose` has set it. It mirrors `#status`. */
   #exposed: object | undefined
   #hasLoggedFailure = false
+  #hasTimeout = false
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
   #pendingCallsEnded: Promise<unknown> | undefined
 
@@ -289,6 +290,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     })
 
     this.#exposed = exposed
+    this.#hasTimeout = Number.isFinite(limits.timeoutMs)
     openHandles.set(exposed, this as OpenHandle<HandleEvents>)
     this.#logUnlessReported()
     this.#applyLimits(limits, (cause) => void close(cause).catch(logToConsole))
@@ -426,7 +428,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
     this.#hasLoggedFailure = true
     const isHeard = () => {
-      const rejectsReady = state === 'closed' && !isReady && this.#ready !== undefined
+      // After a timeout, `ready` rejects with the failure unless that has passed.
+      const givesUp = state === 'closed' || this.#hasTimeout
+      const rejectsReady = givesUp && !isReady && this.#ready !== undefined
       const listeners = this.listeners as Listeners<object>
       return rejectsReady || CLOSING_EVENTS.some((event) => listeners.has(event as never))
     }
