@@ -4,6 +4,8 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { allowsOfflineStart, awaitAnswer } from '../../client/core/edge/login-handler.ts'
 import { sendFirstRequest } from '../../client/core/edge/login-request.ts'
 
+const OPTIONS = { edge: '/edge' }
+
 afterEach(() => vi.restoreAllMocks())
 
 /** Sends the request for a device that Ada used last, and lets its timeouts pass afterwards. */
@@ -11,7 +13,7 @@ async function readLate(handler: () => Promise<Response>) {
   const timeouts = new AbortController()
   vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeouts.signal)
 
-  const request = sendFirstRequest(handler, {}, 'default/ada')
+  const request = sendFirstRequest(handler, OPTIONS, 'default/ada')
   await new Promise((resolve) => setImmediate(resolve))
   timeouts.abort(new DOMException('timed out', 'TimeoutError'))
 
@@ -50,7 +52,7 @@ test('starts offline if the handler stays silent', async () => {
 
 test('names the cause if the body of a grant breaks off', async () => {
   const body = new ReadableStream({ pull: (stream) => stream.error(new Error('connection reset')) })
-  const request = sendFirstRequest(async () => new Response(body), {}, 'default/ada')
+  const request = sendFirstRequest(async () => new Response(body), OPTIONS, 'default/ada')
 
   await expect(awaitAnswer(request)).rejects.toThrow('connection reset')
 })

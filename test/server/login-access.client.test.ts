@@ -39,7 +39,7 @@ async function openPage(access: Partial<LoginAccess>, userId = newUser()) {
 async function openRefusedPage(userId?: string) {
   const page = await openPage({ rooms: [] }, userId)
   expect(await codeOf(page.waypost.room('acme/board').ready)).toBe('not-allowed')
-  await expect.poll(() => getWaitingRoom(page.waypost)?.state).toBe('connected')
+  await expect.poll(() => getWaitingRoom(page.waypost)?.state).toBe('online')
 
   return page
 }
@@ -56,7 +56,7 @@ describe('access that returns', () => {
 
     await changeAccess({ rooms: [] })
     await expect.poll(() => room.error?.code).toBe('not-allowed')
-    await expect.poll(() => getWaitingRoom(waypost)?.state).toBe('connected')
+    await expect.poll(() => getWaitingRoom(waypost)?.state).toBe('online')
 
     // A new token that grants nothing more is no news.
     const requestsBefore = browser.requests.length
@@ -163,7 +163,7 @@ describe('a waiting room', () => {
     const { waypost } = await openPage({ documents: [], rights: ['join', 'send'] })
     const board = await openDocument(waypost.room('acme/own-board')).ready
 
-    await expect.poll(() => board.state).toBe('connected')
+    await expect.poll(() => board.state).toBe('online')
     expect(getWaitingRoom(waypost)).toBeUndefined()
   })
 
@@ -173,7 +173,7 @@ describe('a waiting room', () => {
     await expect.poll(() => getWaitingRoom(waypost)).toBeUndefined()
 
     expect(await codeOf(waypost.room('acme/board').ready)).toBe('not-allowed')
-    await expect.poll(() => getWaitingRoom(waypost)?.state).toBe('connected')
+    await expect.poll(() => getWaitingRoom(waypost)?.state).toBe('online')
   })
 
   type Page = Awaited<ReturnType<typeof openPage>>

@@ -3,11 +3,13 @@
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { hostMap } from '../../client/documents/index.ts'
+import type { RoomHost } from '../../client/index.ts'
 import { readHostMap } from '../../client/server/index.ts'
 
 it('lists the values that hosts have set, without those that they have deleted', () => {
   const doc = new Y.Doc()
-  const room = { name: 'match', now: () => 1, host: { isSelf: true, term: 1 } }
+  const host = { isSelf: true, term: 1 } as RoomHost
+  const room = { name: 'match', now: () => 1, host }
   const results = hostMap(doc, 'results', room)
 
   results.set('final', { winner: 'ada' })

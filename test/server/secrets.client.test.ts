@@ -152,7 +152,7 @@ it("gives a user, the backend and a room's document other keys in each network",
     const admin = await openClient(edge.url, { auth, directory: join(folder, network) })
     const board = await openDocument(admin.room(ROOM)).ready
 
-    return [admin.id, (await findUser(admin, SERVER_USER_ID)).id, board.url]
+    return [admin.id, (await findUser(admin, SERVER_USER_ID)).id, board.id]
   }
 
   const acme = await keysIn('acme')
@@ -213,7 +213,7 @@ it('goes on with new keys after IDENTITY_SECRET has leaked', async () => {
   const openBoard = async () => {
     await using board = await openDocument(ada.room(ROOM)).ready
     await board.sync()
-    return { isNew: board.url !== oldBoard.url, text: text(board) }
+    return { isNew: board.id !== oldBoard.id, text: text(board) }
   }
   await expect.poll(openBoard).toEqual({ isNew: true, text: 'kept' })
 

@@ -4,7 +4,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { PeerLink } from '../../../client/core/link/peer-link.ts'
 import type { SecureCarriers } from '../../../client/core/link/secure-carriers.ts'
-import type { ReadyWaypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'
 import { fieldOf } from '../../support/released.ts'
@@ -18,8 +18,7 @@ const LARGE_SECRETS = Array<string>(4).fill(SECRET.repeat(40_000))
 
 const PATIENT = { timeoutMs: 10 * MINUTE }
 
-type Room = Awaited<ReturnType<ReadyWaypost['join']>>
-type Channels = ReadyWaypost | Room
+type Channels = ReadyWaypost | ReadyRoom
 
 const encode = (text: string) => new TextEncoder().encode(text)
 const decode = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
@@ -34,7 +33,7 @@ const errorOf = (call: Promise<unknown>) =>
 let team: Team
 let ada: Tab
 let eve: Tab
-let vault: Room
+let vault: ReadyRoom
 let evesVault: Channels
 /** The rooms that Eve's next token allows. */
 let evesRooms: string[]

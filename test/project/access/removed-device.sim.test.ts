@@ -1,7 +1,7 @@
 // Tests a thief who has a user's phone and one token, and whose client ignores its removal.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { ReadyWaypost } from '../../../client/index.ts'
+import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import { SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'

@@ -65,7 +65,11 @@ async function expectCause(
 const NO_MAILBOX = /has no mailbox/
 const slow = { timeout: 120_000 }
 
-it('names an unreachable edge', slow, () => expectCause('http://127.0.0.1:9', /no answer from/))
+it('names an unreachable edge, and does not also log that', slow, async () => {
+  using log = vi.spyOn(console, 'error')
+  await expectCause('http://127.0.0.1:9', /no answer from/)
+  expect(log.mock.calls).toEqual([])
+})
 
 it('names a missing token', slow, async () => {
   await using edge = await startCloudEdge({ vars: CLOSED })

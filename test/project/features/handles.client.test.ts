@@ -225,11 +225,7 @@ describe('handles on an agreement', () => {
     const room = await (await openClient(edge.url)).room(newRoom()).ready
     const wrong = () => codeOf(openAgreement(room, { id: 'A'.repeat(43) }))
     const [code, agreement] = await Promise.all([wrong(), openAgreement(room)])
-    expect([code, await wrong(), agreement.state]).toEqual([
-      'unverified',
-      'unverified',
-      'online',
-    ])
+    expect([code, await wrong(), agreement.state]).toEqual(['unverified', 'unverified', 'online'])
   })
 
   it('pass an open question on to the next approver, and never approve it by default', async () => {
