@@ -92,6 +92,7 @@ export class ApplicationDocument {
     this.doc.on('beforeObserverCalls', this.#listenIfEdit)
     this.doc.once('destroy', () => void resource.end().then(() => this.reportEarlyLoss()))
     resource.onEnd = (error) => this.#close(error)
+    resource.timeoutError = () => resource.error ?? this.#engine?.document.delayError
 
     this.#starting = this.#start(predecessor)
     this.whenAdmitted = this.#starting.then(() => this.#waitForAdmission())

@@ -50,6 +50,11 @@ export abstract class DocumentStatus {
 
   /** Why the latest attempt to connect has failed, if it has. */
   get outageError(): WaypostError | undefined {
+    return this.#replica.logSync.hasConnectionFailed ? this.delayError : undefined
+  }
+
+  /** Explains a timeout. The cause may be an attempt that is still waiting, as for its token. */
+  get delayError(): WaypostError | undefined {
     const cause = this.#replica.logSync.connectionError
     if (cause === undefined || cause instanceof WaypostError) {
       return cause

@@ -36,6 +36,8 @@ interface Options {
 
 export class LogConnector {
   readonly tasks = new SerialQueue()
+  /** True once a connection, or an attempt to make one, has failed. */
+  hasFailed = false
   readonly #options: Options
   /** After a network failure the socket reconnects by itself, each time with a new connection. */
   #socket: LogSocket | undefined
@@ -76,6 +78,8 @@ export class LogConnector {
         }
       },
       onLost: (refusal) => {
+        this.hasFailed = true
+
         if (refusal) {
           this.#interrupt({ problem: 'refused', refusal })
         } else {

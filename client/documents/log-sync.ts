@@ -332,6 +332,11 @@ export class LogSync {
     return this.#connections.socketError ?? this.refusal?.error
   }
 
+  /** While this is false, `connectionError` can only say what the first attempt is waiting for. */
+  get hasConnectionFailed(): boolean {
+    return this.#connections.hasFailed
+  }
+
   /** A number that grows while content arrives on the current connection. */
   get progress(): number {
     return this.#connections.latest?.progress ?? 0
