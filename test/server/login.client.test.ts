@@ -297,7 +297,7 @@ describe('a client with `userId`', () => {
     expect(waypost.userId).toBe(adaId)
 
     browser.isOffline = false
-    expect(await codeOf(waypost.room('acme/board').ready)).toBe('signed-out')
+    await expect(waypost.room('acme/board').ready).rejects.toMatchObject({ code: 'signed-out' })
     expect(await closed).toMatchObject({ code: 'signed-out' })
   })
 })

@@ -79,6 +79,23 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   await expect(ada.delete()).rejects.toMatchObject({ code: 'not-allowed' })
 })
 
+it('takes a pending token for no failure, but names it after a timeout', async () => {
+  const [name, password] = [newRoom(), crypto.randomUUID()]
+  const answered = Promise.withResolvers<void>()
+  const token = () => answered.promise.then(() => createToken(TOKEN_SECRET, {}))
+  const room = (await openClient(edge.url, { token })).room(name, { password })
+  const document = openDocument(room)
+  const onState = vi.fn()
+  document.on('state', onState)
+
+  const impatient = () => openDocument(room, { timeoutMs: 200 }).ready.catch(String)
+  await expect.poll(impatient).toContain('token() failed: it has not answered')
+  answered.resolve()
+  await document.ready
+
+  expect(onState.mock.calls.filter(([, error]) => error !== undefined)).toEqual([])
+})
+
 it('gives neither key nor socket to a user whose token does not cover the room', async () => {
   const room = newRoom()
   const ada = await visitor({})
@@ -219,7 +236,8 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   const adasKey = await keyOf(ada, room)
   access = { rooms: [] }
   await expect.poll(() => document.error?.code, { timeout: 15_000 }).toBe('not-allowed')
-  expect(document.role).toBeUndefined()
+  // It closes with its room, which may learn of the refusal before the document's own socket.
+  await expect.poll(() => document.role).toBeUndefined()
   await expect.poll(() => answerTo(adasKey, room)).toBe('denied')
 })
 

@@ -45,6 +45,14 @@ function collectAlerts(waypost: ReadyWaypost): unknown[] {
   return alerts
 }
 
+/** Resolves to the reason why the room's document does not open. It would keep trying. */
+async function findDocumentFailure(waypost: ReadyWaypost) {
+  await using document = openDocument(waypost.room(ROOM))
+  return await new Promise<Error | undefined>((resolve) => {
+    document.on('state', (_, error) => resolve(error))
+  })
+}
+
 describe('a backup', () => {
   const file = join(folder, 'backup.gz')
   let payslip: Attachment
@@ -83,7 +91,7 @@ describe('a backup', () => {
     const edge = await restoreWith(NEW_SECRETS)
     const browser = await logIn(edge, NEW_SECRETS, 'invented')
     const thief = await browser.connect()
-    await expect(openDocument(thief.room(ROOM)).ready).rejects.toMatchObject({
+    expect(await findDocumentFailure(thief)).toMatchObject({
       message: expect.stringContaining('IDENTITY_SECRET'),
       hint: expect.stringContaining('Put the former value back'),
     })
@@ -165,7 +173,7 @@ it('needs BACKEND_SECRET on an edge without IDENTITY_SECRET, and prefers it to t
   const edge = await startEdge({ TOKEN_SECRET })
   const browser = await logIn(edge, SECRETS, 'ada')
   const ada = await browser.connect()
-  await expect(openDocument(ada.room(ROOM)).ready).rejects.toThrow('BACKEND_SECRET')
+  expect((await findDocumentFailure(ada))?.message).toContain('BACKEND_SECRET')
   await expect(browser.backend.readDocument(ROOM)).rejects.toThrow('BACKEND_SECRET')
   await browser.backend.revoke('bob')
 
