@@ -52,6 +52,6 @@ function parseRequest(text: string): LoginRequest | undefined {
 }
 
 function refuse(init: ResponseInit): ParsedRequest {
-  const problem = 'This route answers only `connect(edge, { auth })`.'
+  const problem = 'This route answers only `createClient({ auth })`.'
   return { kind: 'refused', response: new Response(problem, init) }
 }
