@@ -163,9 +163,13 @@ function addHandle(
   const lifetime = new OpenHandle(resource)
 
   if (isLaterCall && (settings.initial || target.url?.invitationSeed)) {
-    Promise.all([source.whenAdmitted, loadCalls()])
-      .then(([engine, { applyLaterCall }]) => applyLaterCall(engine, target, settings))
-      .catch((error) => lifetime.close(error))
+    const applying = Promise.all([source.whenAdmitted, loadCalls()]).then(([engine, code]) =>
+      code.applyLaterCall(engine, target, settings),
+    )
+    applying.catch((error) => lifetime.close(error))
+
+    // A preview must not wait for the engine, which may need the network to start.
+    lifetime.ownOpening = source.engine && applying
   }
 
   return { source, lifetime }

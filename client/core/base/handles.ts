@@ -237,6 +237,8 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * emit the events that were waiting for a listener.
    */
   onListener = () => {}
+  /** Work on this caller's own options, which `ready` waits for even if the resource is ready. */
+  ownOpening: Promise<unknown> | undefined
   readonly resource: SharedResource<Events>
   readonly #cleanups = new Set<() => void>()
   readonly #followers = new Set<(status: HandleStatus) => void>()
@@ -284,7 +286,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     Object.defineProperty(exposed, 'ready', {
       get: () => {
         this.resource.client?.start()
-        this.#ready ??= this.#becomingReady.promise.then(() => exposed)
+        this.#ready ??= this.#becomingReady.promise.then(
+          () => this.ownOpening?.then(() => exposed) ?? exposed,
+        )
         return this.#ready
       },
     })
