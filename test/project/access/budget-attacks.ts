@@ -154,7 +154,7 @@ export const ATTACKS = {
   'large y-websocket documents': yWebsocket(1_000_000),
   'shared documents': async (url) => {
     await using waypost = await openClient(url)
-    const document = await openPrivateDocument(waypost, crypto.randomUUID()).ready
+    const document = openPrivateDocument(waypost, crypto.randomUUID())
     document.doc.getText().insert(0, 'a')
     await expect
       .poll(() => document.saved === 'edge' || document.error?.code === 'quota')
