@@ -9,7 +9,7 @@ import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import { listDocuments, openDocument, openPrivateDocument } from '../../client/documents/index.ts'
+import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { findRoomAccess } from '../../client/documents/room-document.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
@@ -76,10 +76,24 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   expect([ada, bob, ...readers].map(({ role }) => role)).toEqual(['write', 'write', 'read', 'read'])
   expect(readers.map(({ error }) => error)).toEqual([undefined, undefined])
 
-  expect(ada.members.list()).toEqual([])
-  await expect(ada.members.invite('read')).rejects.toThrow('no admins or member list')
   await expect(ada.delete()).rejects.toMatchObject({ code: 'not-allowed' })
-  await expect(ada.members.add({ userId: 'eve' }, 'read')).rejects.toThrow('no admins')
+})
+
+it('takes a pending token for no failure, but names it after a timeout', async () => {
+  const [name, password] = [newRoom(), crypto.randomUUID()]
+  const answered = Promise.withResolvers<void>()
+  const token = () => answered.promise.then(() => createToken(TOKEN_SECRET, {}))
+  const room = (await openClient(edge.url, { token })).room(name, { password })
+  const document = openDocument(room)
+  const onState = vi.fn()
+  document.on('state', onState)
+
+  const impatient = () => openDocument(room, { timeoutMs: 200 }).ready.catch(String)
+  await expect.poll(impatient).toContain('token() failed: it has not answered')
+  answered.resolve()
+  await document.ready
+
+  expect(onState.mock.calls.filter(([, error]) => error !== undefined)).toEqual([])
 })
 
 it('gives neither key nor socket to a user whose token does not cover the room', async () => {
@@ -222,7 +236,8 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   const adasKey = await keyOf(ada, room)
   access = { rooms: [] }
   await expect.poll(() => document.error?.code, { timeout: 15_000 }).toBe('not-allowed')
-  expect(document.role).toBeUndefined()
+  // It closes with its room, which may learn of the refusal before the document's own socket.
+  await expect.poll(() => document.role).toBeUndefined()
   await expect.poll(() => answerTo(adasKey, room)).toBe('denied')
 })
 
@@ -238,8 +253,8 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   onTestFinished(() => requests.mockRestore())
   const reloaded = await openUser(edge.url, ada)
   const [listed] = await listDocuments(reloaded)
-  expect(listed).toMatchObject({ name: room, room, url: original.url })
-  await (await openPrivateDocument(reloaded, original.url).ready).sync()
+  expect(listed).toMatchObject({ name: room, room, id: original.id })
+  await openDocument(reloaded.room(room)).sync()
   await reloaded.close()
   expect(requests.mock.calls.filter(([url]) => /\/document\?/.test(String(url)))).toEqual([])
 
@@ -281,7 +296,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
 
   proxy.refuse()
   await expect
-    .poll(() => writer.document.state === 'connected' || reader.document.state === 'connected')
+    .poll(() => writer.document.state === 'online' || reader.document.state === 'online')
     .toBe(false)
   body(writer.document).insert(0, 'direct')
   await shows(reader.document, 'direct')

@@ -31,7 +31,7 @@ async function expectCause(
   await using waypost = await openClient(url, { identity: 'ada', directory })
   const to = (await openClient(url)).id
   const calls = {
-    join: () => waypost.room('lobby', limit).ready,
+    room: () => waypost.room('lobby', limit).ready,
     topic: () => openTopic(waypost, 'news', limit).ready,
     document: async () =>
       (await openPrivateDocument(waypost, 'notes', limit).ready).members.invite('read', limit),
@@ -65,7 +65,11 @@ async function expectCause(
 const NO_MAILBOX = /has no mailbox/
 const slow = { timeout: 120_000 }
 
-it('names an unreachable edge', slow, () => expectCause('http://127.0.0.1:9', /no answer from/))
+it('names an unreachable edge, and does not also log that', slow, async () => {
+  using log = vi.spyOn(console, 'error')
+  await expectCause('http://127.0.0.1:9', /no answer from/)
+  expect(log.mock.calls).toEqual([])
+})
 
 it('names a missing token', slow, async () => {
   await using edge = await startCloudEdge({ vars: CLOSED })
@@ -139,7 +143,7 @@ it('logs the state of rooms and links with `debug`, but no secrets or contents',
   const [room] = [await ada.room('lobby', options).ready, await bob.room('lobby', options).ready]
   await expect.poll(() => room.peers).toHaveLength(1)
   await room.channel('chat').send('secret message')
-  await expect.poll(() => lines.join('\n')).toContain("room 'lobby': connected, peers: 1")
+  await expect.poll(() => lines.join('\n')).toContain("room 'lobby': online, peers: 1")
   await ada.close()
   expect(lines.join('\n')).toMatch(
     new RegExp(`online over websocket.*link to ${bob.id}.*client: closed`, 's'),
