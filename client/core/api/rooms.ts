@@ -46,7 +46,7 @@ export interface Room<Presence extends object = AnyPresence>
   /** Everyone else in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly RoomPeer<Presence>[]
   /** `self`, followed by `peers`. Each read returns a new array. */
-  readonly everyone: readonly (ReadyRoom<Presence>['self'] | RoomPeer<Presence>)[]
+  readonly everyone: readonly (EnteredRoom<Presence>['self'] | RoomPeer<Presence>)[]
   /**
    * The members that are kept out of `peers`, because their key is not the one that this device has
    * approved for their user. They get none of your messages, but can use the room's document.
@@ -57,7 +57,7 @@ export interface Room<Presence extends object = AnyPresence>
    * Your own entry, whose `state` is `connected` while the room is online. Each change produces a
    * new object. It is undefined until you have joined.
    */
-  readonly self: ReadyRoom<Presence>['self'] | undefined
+  readonly self: EnteredRoom<Presence>['self'] | undefined
   /**
    * The peer that has been connected to the room for the longest time, which may be you. Let it do
    * whatever only one peer should do, such as running a game. The `host` event reports changes.
@@ -100,7 +100,9 @@ export interface Room<Presence extends object = AnyPresence>
 }
 
 /** A room after `await room.ready`. */
-export interface ReadyRoom<Presence extends object = AnyPresence> extends Room<Presence> {
+export type ReadyRoom<Presence extends object = AnyPresence> = Room<Presence> & EnteredRoom<Presence>
+
+interface EnteredRoom<Presence extends object> {
   readonly self: RoomSelf<Presence> & DeclaredLogin & { readonly state: PeerState | 'closed' }
   readonly host: RoomHost<Presence>
 }

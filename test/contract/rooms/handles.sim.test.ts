@@ -28,7 +28,7 @@ it('sends what was sent before the room was ready, in order and as it was then',
     const joins: unknown[] = []
 
     room.on('join', ({ userId }) => joins.push(userId))
-    room.on('state', (state) => state === 'online' && chat.send({ count: 3 }))
+    room.on('state', (state) => void (state === 'online' && chat.send({ count: 3 })))
     room.updatePresence({ name: 'Bob' })
 
     const message = { count: 0 }

@@ -96,8 +96,7 @@ export function roomOfAnyKind(game: ReadyRoom<Player>, nameOf: (peer: Peer) => s
   expectTypeOf(game.everyone.map(({ isSelf }) => isSelf)).toEqualTypeOf<boolean[]>()
   expectTypeOf(game.host.presence.score).toEqualTypeOf<number | undefined>()
 
-  const room: Room<Player> = game
-  return room
+  return game
 }
 
 export function plainErrors(waypost: Waypost, room: Room): void {
