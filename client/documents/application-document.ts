@@ -16,6 +16,7 @@
 //    Nothing is saved after that, and a later edit is reported as an uncaught error.
 
 import * as Y from 'yjs'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../protocol/core/base/promises.ts'
 import { Listeners, type ReadyWaypost, type Resource, type Waypost } from '../core/index.ts'
@@ -39,6 +40,8 @@ import { hasContent } from './updates.ts'
 
 /** How long closing waits for the engine, if nothing else can save the edits. */
 const CLOSE_WAIT_MS = 10_000
+/** How long it then waits for an engine that is loading. That is slower only if storage hangs. */
+const LOADING_WAIT_MS = 1_000
 
 /** The document that most recently used each Y.Doc, which the application may reuse. */
 const documentsByDoc = new WeakMap<Y.Doc, ApplicationDocument>()
@@ -65,7 +68,7 @@ export class ApplicationDocument {
   #hasUnstoredEdits = false
   /** Why the latest attempt to start the client or the engine has failed. */
   #failure: WaypostError | undefined
-  /** Set if we have ended with edits that never reached the engine or the storage. */
+  /** Set if we have ended before the engine had started, and have lost edits. */
   #earlyLoss: WaypostError | undefined
   #isRoomOffline = false
   #reportedStatus = ''
@@ -87,7 +90,7 @@ export class ApplicationDocument {
 
     documentsByDoc.set(this.doc, this)
     this.doc.on('beforeObserverCalls', this.#listenIfEdit)
-    this.doc.once('destroy', () => void resource.end())
+    this.doc.once('destroy', () => void resource.end().then(() => this.reportEarlyLoss()))
     resource.onEnd = (error) => this.#close(error)
 
     this.#starting = this.#start(predecessor)
@@ -108,7 +111,7 @@ export class ApplicationDocument {
 
   get url(): string | undefined {
     const { id } = this
-    return id && formatUrl({ id: parseId(id), room: this.#target.room })
+    return id && formatUrl({ id: parseId(id) })
   }
 
   get role(): Role | undefined {
@@ -124,6 +127,11 @@ export class ApplicationDocument {
     return this.#hasUnstoredEdits || isLost ? 'memory' : (this.#preview?.saved ?? 'edge')
   }
 
+  /** True if an editor may be attached, whose edits must still be saved after syncing has stopped. */
+  get isInUse(): boolean {
+    return this.#resource.isReady || this.saved !== 'edge'
+  }
+
   /** A room's document is online only while its room is. */
   setRoomOffline(isOffline: boolean): void {
     this.#isRoomOffline = isOffline
@@ -136,10 +144,9 @@ export class ApplicationDocument {
     const document = this.engine?.document
 
     // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
-    // second stage of closing, as we do if the application has never had the content.
+    // second stage of closing, as we do if the application has never used the document.
     if (document?.hasStoppedSyncing || document?.isErased || document?.problem === 'discarded') {
-      const maySaveEdits =
-        resource.isReady && !document.isErased && document.problem !== 'discarded'
+      const maySaveEdits = this.isInUse && !document.isErased && document.problem !== 'discarded'
       if (maySaveEdits) {
         resource.setState('closed', document.error)
       } else {
@@ -168,8 +175,13 @@ export class ApplicationDocument {
   }
 
   get #previewError(): WaypostError | undefined {
-    const failure = this.#engine === undefined ? this.#preview?.failure : undefined
-    return this.#unlessRepeated(failure && problemError('storage-failed', failure))
+    const { failure, role } = this.#preview ?? {}
+    if (failure !== undefined) {
+      return this.#unlessRepeated(problemError('storage-failed', failure))
+    }
+
+    const hasReaderEdited = role === 'read' && this.#hasUnstoredEdits
+    return hasReaderEdited ? this.#unlessRepeated(problemError('read-only')) : undefined
   }
 
   #findLoadingError(): WaypostError | undefined {
@@ -200,6 +212,13 @@ export class ApplicationDocument {
     }
 
     const waypost = await clientReady
+    if (this.#preview !== undefined && this.#preview.identityId !== waypost.id) {
+      throw new WaypostError('identity-conflict', 'the document was opened for another identity', {
+        reason: 'identity-replaced',
+        hint: 'Another user has logged in, or this one has a new identity. Open the document again.',
+      })
+    }
+
     const findDocument = async () => {
       const code = await loadCalls()
       return { code, found: await code.findDocument(waypost, this.#target) }
@@ -207,7 +226,7 @@ export class ApplicationDocument {
 
     const retrying = keepTrying(findDocument, signal, (error) => this.#showFailure(error))
     const { code, found } = await orAborted(retrying, signal)
-    await this.#endPreview(waypost, found.access.id)
+    await this.#endPreview(toBase64url(found.access.id))
     signal.throwIfAborted()
 
     this.#engine = await code.startSyncing(waypost, found, this.#settings, {
@@ -217,6 +236,8 @@ export class ApplicationDocument {
     })
 
     void this.#preview?.close()
+    this.#preview = undefined
+    this.#earlyEdits = []
     this.#engine.document.on('status', this.#update)
     this.#engine.document.on('members', (members) => this.#resource.emit('members', members))
   }
@@ -224,11 +245,12 @@ export class ApplicationDocument {
   /** Resolves when the client is ready. Until then, we fail and close when it does. */
   #followClient(): Promise<ReadyWaypost> {
     const { signal } = this.#givingUp
-    const { promise, resolve } = Promise.withResolvers<ReadyWaypost>()
+    const { promise, resolve, reject } = Promise.withResolvers<ReadyWaypost>()
 
     getOpenHandle(this.#waypost, 'openDocument').follow(signal, ({ state, error, isReady }) => {
       if (state === 'closed') {
         void this.#resource.end(error)
+        reject(this.#waypost.signal.reason)
       } else if (isReady) {
         resolve(this.#waypost as ReadyWaypost)
       } else {
@@ -262,16 +284,13 @@ export class ApplicationDocument {
   }
 
   /** Throws if the preview has shown another document than the one that the client has found. */
-  async #endPreview(waypost: ReadyWaypost, id: Uint8Array): Promise<void> {
+  async #endPreview(id: string): Promise<void> {
     const preview = this.#preview
     if (preview === undefined) {
       return
     }
 
-    if (
-      preview.identityId !== waypost.id ||
-      formatUrl({ id, room: this.#target.room }) !== this.url
-    ) {
+    if (preview.id !== id) {
       throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
         reason: 'identity-replaced',
         hint: 'Open it again, and pass this `doc` to keep the content.',
@@ -318,58 +337,76 @@ export class ApplicationDocument {
   /** Returns what storage may lack of the Y.Doc. The engine listens for edits from now on. */
   #takeEarlyEdits(): Uint8Array[] {
     const { doc } = this
-    doc.off('beforeObserverCalls', this.#listenIfEdit)
-    doc.off('update', this.#recordEdit)
+    this.#stopRecordingEdits()
 
     if (this.#preview === undefined) {
       return hasContent(doc) ? [Y.encodeStateAsUpdate(doc)] : []
     }
 
-    return this.#earlyEdits.splice(0)
+    return this.#earlyEdits
+  }
+
+  #stopRecordingEdits(): void {
+    this.doc.off('beforeObserverCalls', this.#listenIfEdit)
+    this.doc.off('update', this.#recordEdit)
   }
 
   // ---- closing ----------------------------------------------------------------------------------
 
   async #close(error: WaypostError | undefined): Promise<void> {
-    const mayStillStart = error === undefined && !this.#waypost.signal.aborted
-    if (this.#hasUnstoredEdits && mayStillStart && !this.#resource.client?.isIdle) {
-      await withDeadline(Promise.allSettled([this.#starting]), CLOSE_WAIT_MS, () => {})
+    if (this.#engine === undefined) {
+      return this.#closeWhileStarting(error)
     }
 
     this.#givingUp.abort(this.#resource.closed.reason)
-
-    // An engine that is loading must be closed too. It then saves the edits.
-    if (this.#engine === undefined) {
-      await Promise.allSettled([this.#starting])
-    }
-
-    if (this.#engine !== undefined) {
-      return this.#engine.document.close(() => this.#reportNextEdit())
-    }
-
-    await this.#preview?.close()
-    this.#recordEarlyLoss(error)
-    this.#reportNextEdit()
+    await this.#engine.document.close(() => this.#reportNextEdit())
   }
 
-  #recordEarlyLoss(error: WaypostError | undefined): void {
-    const waypost = this.#waypost
-    this.doc.off('beforeObserverCalls', this.#listenIfEdit)
+  async #closeWhileStarting(error: WaypostError | undefined): Promise<void> {
+    const started = Promise.allSettled([this.#starting])
 
-    const isGivenUp = error?.code === 'discarded' || isVoluntarySignOut(error)
-    if (this.#earlyEdits.length === 0 || this.saved !== 'memory' || isGivenUp) {
+    // Only an engine can save these edits. It can start even while the client is closing.
+    if (this.#hasUnstoredEdits && error === undefined && !this.#resource.client?.isIdle) {
+      await withDeadline(started, CLOSE_WAIT_MS, () => {})
+    }
+
+    this.#givingUp.abort(this.#resource.closed.reason)
+    await withDeadline(started, LOADING_WAIT_MS, () => {
+      void started.then(() => this.#engine?.document.close())
+    })
+
+    const loss = await (this.#engine ? this.#closeNewEngine(this.#engine) : this.#closePreview())
+    if (loss === undefined || error?.code === 'discarded' || isVoluntarySignOut(error)) {
       return
     }
 
     // We reject the application's own call of `close()`, if there is one.
-    const loss = unsavedEditsError(error ?? this.#failure)
     if (error !== undefined) {
       reportUncaught(loss)
-    } else if (waypost.signal.aborted) {
-      delayClose(waypost, Promise.reject(loss))
+    } else if (this.#waypost.signal.aborted) {
+      delayClose(this.#waypost, Promise.reject(loss))
     } else {
       this.#earlyLoss = loss
     }
+  }
+
+  /** Resolves to the error for lost edits, which the client may be too far closed to report. */
+  async #closeNewEngine({ document, registry }: SyncEngine): Promise<WaypostError | undefined> {
+    await document.close(() => this.#reportNextEdit())
+    return registry.unsavedEdits.take(document.id)
+  }
+
+  /** Resolves to the error for the edits that no preview has stored. */
+  async #closePreview(): Promise<WaypostError | undefined> {
+    await this.#preview?.close()
+    this.#stopRecordingEdits()
+    this.#reportNextEdit()
+    this.doc.once('update', () => {
+      this.#hasUnstoredEdits = true
+    })
+
+    const hasLostEdits = this.#earlyEdits.length > 0 && this.saved === 'memory'
+    return hasLostEdits ? unsavedEditsError(this.#resource.error ?? this.#failure) : undefined
   }
 
   /** Returns the error for the edits that closing has lost, the first time that it is called. */
@@ -378,7 +415,17 @@ export class ApplicationDocument {
     this.#earlyLoss = undefined
 
     const engine = this.#engine
-    return engine ? engine.registry.unsavedEdits.take(engine.document.id) : earlyLoss
+    return earlyLoss ?? engine?.registry.unsavedEdits.take(engine.document.id)
+  }
+
+  /**
+   * Call this after a closing that cannot reject. A running engine leaves its loss for
+   * `waypost.close()` to report.
+   */
+  reportEarlyLoss(): void {
+    if (this.#earlyLoss !== undefined) {
+      reportUncaught(this.takeLoss())
+    }
   }
 
   /** Reports the first edit that the user makes after we have stopped saving the Y.Doc. */

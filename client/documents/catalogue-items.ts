@@ -9,7 +9,7 @@ export interface DocumentOrigin {
   readonly name?: string
   /** The name in the invite URL that led to it. This is only for display. */
   readonly invitedTo?: string
-  /** For a password-protected document, the secret that was derived from the password. */
+  /** For a room with a password, the secret that was derived from it. */
   readonly seed?: Uint8Array
   /** For a room's document, the name of the room. */
   readonly room?: string
@@ -76,7 +76,6 @@ export function displayName({ name, invitedTo }: DocumentOrigin): string | undef
 }
 
 /** True for a document that the user opens by its name alone. */
-export function isOpenedByName({ name, seed, room, sharedBy, isRemoved }: CatalogueItem): boolean {
-  const isShared = seed !== undefined || room !== undefined || sharedBy !== undefined
-  return name !== undefined && !isShared && !isRemoved
+export function isOpenedByName({ name, sharedBy, isRemoved }: CatalogueItem): boolean {
+  return name !== undefined && sharedBy === undefined && !isRemoved
 }

@@ -65,13 +65,6 @@ export class CatalogueNotes {
     // Opening a document by its URL may yield no name, which must not erase the one in the item.
     const note = { ...fields, ...(name && { name }), ...(invitedTo && { invitedTo }) }
     this.#pendingWrites.set(this.#nextKey(documentId), encodeNote(note))
-
-    // Opening a password-protected document by its URL looks for the password's seed here, without
-    // loading the catalogue.
-    if (note.seed) {
-      this.#pendingWrites.set(FOLDERS.seed + documentId, note.seed)
-    }
-
     this.commitWithNotes(new Map()).catch(this.#host.report.failure('listing a document'))
   }
 
@@ -97,13 +90,11 @@ export class CatalogueNotes {
     const writes = [...this.#pendingWrites]
     await this.#host.storage.commit(new Map([...writes, ...changes]))
 
-    // A seed that was replaced during the commit still has to be stored.
-    const stored = writes.filter(([key, value]) => this.#pendingWrites.get(key) === value)
-    for (const [key] of stored) {
+    for (const [key] of writes) {
       this.#pendingWrites.delete(key)
     }
 
-    if (stored.length > 0) {
+    if (writes.length > 0) {
       for (const listener of this.#listeners) {
         listener()
       }

@@ -30,7 +30,6 @@ import type { Replica } from './replica.ts'
 import { NO_SCHEMA } from './replica-options.ts'
 import { runSync } from './run-sync.ts'
 import { deleteShare, ShareInbox } from './shares.ts'
-import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 export interface CatalogueContents extends DocumentListing {
@@ -174,7 +173,6 @@ export class Catalogue {
     }
 
     this.#copyShareDetails(listing)
-    await this.#storeSeeds(listing)
 
     const items = withShareDetails(listing, doc)
     const status = connection && describeConnection(connection)
@@ -220,26 +218,6 @@ export class Catalogue {
 
       this.#requestedDeletions.add(shareId)
       deleteShare(this.#documents, id).catch(report.failure('deleting a share'))
-    }
-  }
-
-  /**
-   * The item of a password-protected document carries the seed of its keys. With the seed stored on
-   * this device, the URL alone opens the document, even if the password was entered elsewhere.
-   */
-  async #storeSeeds({ items }: DocumentListing): Promise<void> {
-    const { storage } = this.#documents.host
-    const stored = new Map(await storage.list(FOLDERS.seed))
-    const seeds = new Map<string, Uint8Array>()
-
-    for (const [id, { seed }] of items) {
-      if (seed && !stored.has(FOLDERS.seed + id)) {
-        seeds.set(FOLDERS.seed + id, seed)
-      }
-    }
-
-    if (seeds.size > 0) {
-      await storage.commit(seeds)
     }
   }
 }

@@ -37,7 +37,6 @@ import {
 } from './arguments.ts'
 import { loadCalls } from './load.ts'
 import { PRESENCE_EVENTS } from './presence.ts'
-import { reportUncaught } from './problems.ts'
 import type { SyncEngine } from './sync-engine.ts'
 
 type Lifetime = OpenHandle<PrivateDocumentEvents>
@@ -78,29 +77,16 @@ export function createRoomDocument(room: Room, options: DocumentOptions): RoomDo
   getOpenHandle(room, 'openDocument').follow(released.signal, ({ state, error }) => {
     if (state !== 'closed') {
       source.setRoomOffline(state !== 'online')
-    } else if (error !== undefined && lifetime.resource.isReady) {
+    } else if (error !== undefined && source.isInUse) {
       // An editor may still be attached, so the document keeps saving until it is closed.
       lifetime.setState('closed', error)
     } else {
-      delayClose(room, closeWithRoom(source, lifetime, error))
+      const closing = lifetime.close(error).then(() => source.reportEarlyLoss())
+      delayClose(room, closing)
     }
   })
 
   return handle
-}
-
-/** An engine remembers lost edits for `waypost.close()`, but without one we must report them. */
-async function closeWithRoom(
-  source: ApplicationDocument,
-  lifetime: Lifetime,
-  error?: WaypostError,
-) {
-  await lifetime.close(error)
-
-  const loss = source.engine === undefined ? source.takeLoss() : undefined
-  if (loss !== undefined) {
-    reportUncaught(loss)
-  }
 }
 
 export function createPrivateDocument(

@@ -72,6 +72,11 @@ export abstract class DocumentStatus {
     return this.problem === 'deleted' && this.#replica.storedCopy.isFrozen
   }
 
+  /** True if the edge has refused our connection, but may accept a later one. */
+  get isRefusedForNow(): boolean {
+    return this.#replica.logSync.refusal?.isPermanent === false
+  }
+
   /** True if the document will not sync again unless it is reopened. */
   get hasStoppedSyncing(): boolean {
     const isRefusedForGood = this.#replica.logSync.refusal?.isPermanent === true

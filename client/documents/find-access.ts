@@ -2,7 +2,7 @@
 // application has passed to `openDocument()`.
 //
 // The result also has the document's *origin*: how the user has found it. That is recorded in the
-// user's list of documents. If the document has a password, its keys come from a *seed*, which is
+// user's list of documents. If a room has a password, its document's keys come from a *seed*, which is
 // the secret that we derive from that password.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -36,7 +36,7 @@ export async function findAccess(
   const seed =
     password === undefined ? undefined : await derivePasswordSeed(host, { room, password })
   const { findRoomAccess } = await loadCode(() => import('./room-document.ts'))
-  const access = await findRoomAccess(documents, { name: room, password }, { seed })
+  const access = await findRoomAccess(documents, { name: room, password }, seed)
 
   return { access, origin: seed ? { room, seed } : { room } }
 }

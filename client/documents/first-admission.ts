@@ -43,7 +43,13 @@ export async function waitForAdmission(
 ): Promise<void> {
   // Undeleting is a write, which cannot succeed without a budget.
   const problems = wantsUndelete ? [...FINAL_PROBLEMS, 'quota'] : FINAL_PROBLEMS
-  const hasAnswer = () => document.synced || problems.includes(document.problem)
+
+  // A caller without a time limit also waits for the end of a temporary refusal.
+  const keepsTrying = () => options?.timeoutMs === Infinity && document.isRefusedForNow
+  const hasAnswer = () =>
+    document.synced ||
+    document.hasStoppedSyncing ||
+    (problems.includes(document.problem) && !keepsTrying())
   await document.until('openDocument', hasAnswer, options)
 
   if (SPECIFIC_PROBLEMS.includes(document.problem) && document.error) {

@@ -5,13 +5,14 @@
 // the edge refuses for good, or the background sync would choose that document every time.
 
 import * as Y from 'yjs'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
 import { documentIdInKey, type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueItem, DocumentOrigin } from './catalogue-items.ts'
-import { deriveMemberAccess, derivePasswordAccess } from './document-access.ts'
+import { deriveMemberAccess } from './document-access.ts'
 import { parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
@@ -53,23 +54,22 @@ async function deriveAccess(
 ): Promise<DocumentAccess | undefined> {
   const id = parseId(documentId)
 
-  if (room !== undefined) {
-    try {
-      return await findRoomAccess(documents, { name: room }, { id, seed: passwordSeed })
-    } catch (error) {
-      if ((error as WaypostError).code === 'not-allowed') {
-        return undefined
-      }
+  if (room === undefined) {
+    return deriveMemberAccess(documents.host, { id })
+  }
 
-      throw error
+  try {
+    // The room may have another document by now.
+    const access = await findRoomAccess(documents, { name: room }, passwordSeed)
+    return equalBytes(access.id, id) ? access : undefined
+  } catch (error) {
+    const { code } = error as WaypostError
+    if (code === 'not-allowed' || code === 'deleted') {
+      return undefined
     }
-  }
 
-  if (passwordSeed !== undefined) {
-    return derivePasswordAccess(documents.host, passwordSeed)
+    throw error
   }
-
-  return deriveMemberAccess(documents.host, { id })
 }
 
 async function syncOnce(

@@ -109,6 +109,7 @@ export class OpenDocuments {
     const document = await this.start(access, replica)
 
     try {
+      this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
 
       if (!canOpenOffline(replica.membership)) {
@@ -132,7 +133,7 @@ export class OpenDocuments {
     const discardChannel = this.#openDiscardChannel(entry.id)
     discardChannel?.addEventListener('message', () => void replica.discard())
 
-    const document = new SyncedDocument(this.host, access.id, replica, () => {
+    const document = new SyncedDocument(this.host, replica, () => {
       entry.links?.close()
       discardChannel?.close()
       this.#handleClosed(document)
@@ -154,7 +155,6 @@ export class OpenDocuments {
         await document.files.start()
       }
 
-      this.host.signal.throwIfAborted()
       replica.storedCopy.saveRole(document.role)
       replica.logSync.connect()
     } catch (error) {

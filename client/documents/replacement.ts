@@ -54,10 +54,10 @@ async function inheritCatalogue(newClient: Waypost): Promise<void> {
 function stackDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   const { items, recentlyDeleted, pendingShares } = catalogue
 
-  // A document with a password (`seed`) or of a room need not move, because its keys do not depend
-  // on the identity. An item is unopened if it was a pending share at an earlier replacement.
+  // A room's document need not move, because its keys do not depend on the identity. An item is
+  // unopened if it was a pending share at an earlier replacement.
   const listed = [...items, ...recentlyDeleted]
-    .filter(([, { seed, room }]) => seed === undefined && room === undefined)
+    .filter(([, { room }]) => room === undefined)
     .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
   const shares = [...pendingShares.keys()].map((id) => ({
     id,

@@ -5,7 +5,7 @@
 // users with the same role get the same seed, and so derive the same keys. They are one member of
 // the document, called a *group*. The server replaces the seeds after a user has lost access.
 
-import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -25,14 +25,6 @@ import type { OpenDocuments } from './open-documents.ts'
 import { problemError } from './problems.ts'
 import { FOLDERS } from './storage-keys.ts'
 
-/** What the caller already knows about the document. */
-interface KnownDetails {
-  /** The id in the document's URL. */
-  readonly id?: Uint8Array | undefined
-  /** The seed of the room's password. */
-  readonly seed?: Uint8Array | undefined
-}
-
 const toBytes = (text: string) => fromBase64url(text) ?? NO_BYTES
 /** Returns undefined if the text is not JSON. */
 const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text))
@@ -41,7 +33,7 @@ const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text)
 export async function findRoomAccess(
   documents: OpenDocuments,
   room: NonNullable<DocumentAccess['room']>,
-  { id: requestedId, seed: passwordSeed }: KnownDetails,
+  passwordSeed: Uint8Array | undefined,
 ): Promise<DocumentAccess> {
   if (passwordSeed !== undefined) {
     const access = await derivePasswordAccess(documents.host, passwordSeed)
@@ -50,24 +42,13 @@ export async function findRoomAccess(
 
   let grant = await readStoredGrant(documents, room.name)
 
-  // If the stored grant's document has been deleted, the room may have a new one, so we ask the
-  // server. A caller that passes an id wants that particular document, and keeps the stored grant.
-  const wantsCurrent = requestedId === undefined
-  if (grant !== undefined && wantsCurrent && (await documents.erasures.hasErased(grant.id))) {
-    grant = undefined
-  }
-
-  grant ??= await fetchGrant(documents, room.name, {})
-  const grantedId = toBytes(grant.id)
-
-  if (requestedId !== undefined && !equalBytes(requestedId, grantedId)) {
-    throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
-      hint: "Open it with the room's password.",
-    })
+  // If the stored grant's document has been deleted, the room may have a new one.
+  if (grant === undefined || (await documents.erasures.hasErased(grant.id))) {
+    grant = await fetchGrant(documents, room.name, {})
   }
 
   const groupKeys = await deriveGroupKeys(documents, room.name, grant)
-  return { id: grantedId, room, ...groupKeys }
+  return { id: toBytes(grant.id), room, ...groupKeys }
 }
 
 /** Derives the group's keys. `renew` fetches new ones once the edge no longer accepts these. */
@@ -121,7 +102,7 @@ async function fetchGrant(
     throw new WaypostError(
       'not-allowed',
       `the room '${room}' has no document, because it has neither a password nor tokens`,
-      { hint: 'Join it with a `password`, or add logins to your app.' },
+      { hint: 'Give the room a `password`, or add logins to your app.' },
     )
   }
 

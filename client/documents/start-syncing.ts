@@ -68,19 +68,22 @@ export async function startSyncing(
   const { id, connectionId, userId } = waypost
   replica.presence.identify({ id, connectionId, userId })
 
-  // The catalogue is updated twice: once we are admitted, and when the document has closed.
+  // The catalogue is updated once we know our role, and again when the document has closed.
   const updateCatalogue = createCatalogueUpdater(registry, found, settings, replica)
   const document = await registry.start(access, replica, updateCatalogue)
   document.markOpenedByApplication()
+  updateCatalogue()
 
   const admit = async (signal: AbortSignal) => {
+    signal.throwIfAborted()
+
     if (!canOpenOffline(replica.membership)) {
       await waitForAdmission(document, access, { signal, timeoutMs: Infinity })
+      updateCatalogue()
     }
 
     enableSharing(registry, document, found.origin.name)
     void registry.syncWithPeers(document)
-    updateCatalogue()
 
     if (host.self.isPersistent) {
       syncInBackground(registry)

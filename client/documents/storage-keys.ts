@@ -20,10 +20,6 @@ const BY_DOCUMENT_ID = {
   log: 'log/',
   /** The edits that the edge has not stored yet. */
   pending: UNSENT_EDITS_FOLDER,
-  /**
-   * The seed of a password-protected document, so that its URL alone can open it on this device.
-   */
-  seed: 'seed/',
   /** Notes that wait to be merged into the catalogue, such as that the document was opened. */
   opened: 'opened/',
   /** The date on which the edge last answered this device about the document. */

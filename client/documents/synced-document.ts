@@ -20,7 +20,6 @@ import {
 import type { DocumentMember, DocumentVersion } from './api.ts'
 import { callLimits } from './call-limits.ts'
 import { DocumentStatus } from './document-status.ts'
-import { formatUrl } from './document-url.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
 import { QueuedFiles } from './queued-files.ts'
@@ -53,7 +52,6 @@ export class SyncedDocument extends DocumentStatus {
   readonly id: string
   readonly doc: Doc
   readonly presence: DocumentPresence
-  readonly url: string
   readonly members: MemberList
   readonly files: QueuedFiles
   /**
@@ -69,12 +67,11 @@ export class SyncedDocument extends DocumentStatus {
   #closing: Promise<void> | undefined
   #isDeleting = false
 
-  constructor(host: FeatureHost, id: Uint8Array, replica: Replica, onClosed: () => void) {
+  constructor(host: FeatureHost, replica: Replica, onClosed: () => void) {
     super(host, replica)
     this.id = replica.id
     this.doc = replica.doc
     this.presence = replica.presence
-    this.url = formatUrl({ id, room: replica.room })
     this.#host = host
     this.#replica = replica
     this.#onClosed = onClosed
@@ -246,8 +243,8 @@ export class SyncedDocument extends DocumentStatus {
   }
 
   async delete(options?: CallOptions): Promise<void> {
-    // Only an admin may delete, which `changeRoster` enforces. A room's document, or one with a
-    // password, lists no members who could be asked, so we throw an error that explains this.
+    // Only an admin may delete, which `changeRoster` enforces. A room's document lists no members who
+    // could be asked, so we throw an error that explains this.
     if (this.role !== 'admin') {
       this.members.requireMemberList('delete')
     }

@@ -43,7 +43,7 @@ const visitor = (access: Access) => openClient(edge.url, withAccess(access))
 
 /** Resolves to the key that this client has for the room's document. */
 const keyOf = (waypost: ReadyWaypost, name: string) =>
-  findRoomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, {})
+  findRoomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, undefined)
 
 /** Tries an access key with a token that may enter every room. */
 async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string, at = edge) {
