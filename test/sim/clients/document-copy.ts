@@ -5,10 +5,9 @@ import type {
   PrivateDocument,
   PrivateDocumentOptions,
   ReadyDocument,
+  SharedDocument,
 } from '../../../client/documents/index.ts'
 import { SECOND, type Tab } from './team.ts'
-
-type Document = ReadyDocument<PrivateDocument>
 
 /** Long enough for an edit to be stored at the edge, and to reach the other members. */
 export const SETTLE_MS = 20 * SECOND
@@ -21,6 +20,24 @@ export async function openCopy(tab: Tab, nameOrUrl: string, options?: PrivateDoc
   )
 }
 
+/** Opens the document of a room with a password. */
+export async function openRoomCopy(tab: Tab, name: string, password = 'secret') {
+  const { sdk } = tab.device.team
+  return new DocumentCopy(
+    tab,
+    await tab.run((waypost) => sdk.openDocument(waypost.room(name, { password })).ready),
+  )
+}
+
+/** Opens a private document without waiting for its content, which a new one lacks offline. */
+export async function openDraft(tab: Tab, name: string) {
+  const { team } = tab.device
+  const document = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, name))
+  await team.until(() => document.id)
+
+  return new DocumentCopy(tab, document as ReadyDocument<PrivateDocument>)
+}
+
 /** Resolves to the sorted names in the user's list of documents, once it has had time to sync. */
 export async function listNames(tab: Tab) {
   const { team } = tab.device
@@ -30,15 +47,17 @@ export async function listNames(tab: Tab) {
   return listed.map(({ name }) => name).sort()
 }
 
-export class DocumentCopy {
+export class DocumentCopy<Document extends SharedDocument = ReadyDocument<PrivateDocument>> {
   readonly tab: Tab
   readonly document: Document
-  readonly url: string
 
   constructor(tab: Tab, document: Document) {
     this.tab = tab
     this.document = document
-    this.url = document.url
+  }
+
+  get url(): string {
+    return (this.document as Document & { readonly url: string }).url
   }
 
   get text(): string {
@@ -50,7 +69,7 @@ export class DocumentCopy {
   }
 
   /** Appends text, and waits until it is saved in the given place. */
-  async append(text: string, place: Document['saved'] = 'edge'): Promise<void> {
+  async append(text: string, place: SharedDocument['saved'] = 'edge'): Promise<void> {
     await this.run(({ doc }) => doc.getText().insert(this.text.length, text))
     await this.until(({ saved }) => saved === place)
   }
