@@ -22,7 +22,7 @@ const EXPENSIVE = [
   'compat/y-websocket/memory',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
-  'contract/{documents/durability,mail/devices,mail/outcomes}.sim',
+  'contract/{documents/durability,documents/readiness,mail/devices,mail/outcomes}.sim',
   'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
   'core/load-balancing/strategies.sim',
   'core/room/{broadcasts.sim,client/send-queue,host.sim,server/invariants}',

@@ -5,7 +5,11 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachFile, remove } from '../../client/attachments/index.ts'
 import { type Attachment, attachments } from '../../client/attachments.ts'
-import { openPrivateDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  openPrivateDocument,
+  type PrivateDocument,
+  type ReadyDocument,
+} from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import type { Access } from '../../client/server/index.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
@@ -33,7 +37,11 @@ describe('on a closed edge', () => {
   const client = (access: Access = {}) => openClient(edge.url, withAccess(access))
 
   /** Tries to upload and to delete as a modified client would, without its own checks. */
-  async function attack(waypost: ReadyWaypost, { id, url }: SharedDocument, target: Attachment) {
+  async function attack(
+    waypost: ReadyWaypost,
+    { id, url }: ReadyDocument<PrivateDocument>,
+    target: Attachment,
+  ) {
     const { accessKey } = (await accessOf(waypost, url)).self
     const document: Parameters<typeof attachFile>[3] = {
       id,

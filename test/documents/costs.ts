@@ -13,7 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import {
   listDocuments,
   openPrivateDocument,
-  type SharedDocument,
+  type PrivateDocument,
 } from '../../client/documents/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
@@ -98,7 +98,7 @@ async function idle(count: number): Promise<void> {
 }
 
 async function typists(count: number): Promise<void> {
-  const copies: SharedDocument[] = []
+  const copies: PrivateDocument[] = []
   for (let index = 0; index < count; index++) {
     const waypost = await logIn(`typist-${index}`)
     const url = await copies[0]?.members.invite('write')

@@ -7,10 +7,10 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
 const APP = `import { connect } from './test/support/connect.ts'
-import { openDocument } from './client/documents/index.ts'
+import { openPrivateDocument } from './client/documents/index.ts'
 export async function open(edge, name) {
   globalThis.waypost = await connect(edge, { identity: 'me' })
-  globalThis.notes = await openDocument(waypost, name)
+  globalThis.notes = await openPrivateDocument(waypost, name).ready
   globalThis.text = notes.doc.getText('body')
 }`
 const SOON = { timeout: 40_000 }

@@ -29,9 +29,11 @@ async function writerWith(keys: EpochKeys, epoch: number, sealingKey?: Uint8Arra
   return { member, slot, roster }
 }
 
-it("salts a document's password with the network and the name", async () => {
+it("salts a document's password with the network and the room", async () => {
   const seed = await passwordSeed(oneRoundPlatform, 'demo', 'notes', 'secret')
-  expect(seed).toEqual(oneRoundKey('secret', 'waypost/1 document password["demo","notes"]'))
+  expect(seed).toEqual(
+    oneRoundKey('secret', 'waypost/1 document password["demo",{"room":"notes"}]'),
+  )
 })
 
 it('a new writer can read earlier epochs, but accepts no live edits in them', async () => {

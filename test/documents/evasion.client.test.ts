@@ -8,7 +8,7 @@ import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import {
   listDocuments,
   openPrivateDocument,
-  type SharedDocument,
+  type PrivateDocument,
 } from '../../client/documents/index.ts'
 import { LogConnection } from '../../client/documents/log-connection.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -30,7 +30,7 @@ afterEach(() => void vi.restoreAllMocks())
 
 const open = (userId: string, device = 1, options?: UserOptions) =>
   openUser(edge.url, userId, device, { relayOnly: true, ...options })
-const roles = ({ members }: SharedDocument) => members.list().map(({ role }) => role)
+const roles = ({ members }: PrivateDocument) => members.list().map(({ role }) => role)
 const replace = (waypost: ReadyWaypost, version = 2) =>
   replaceIdentity(waypost, {
     secret: () => secretOf(waypost.userId ?? '', version),

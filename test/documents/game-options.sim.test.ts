@@ -23,7 +23,7 @@ async function enter(team: Team, userId: string, visit: Visit = {}) {
   const tab = await team.device(userId).open(tabOptions)
   const room = await tab.run((waypost) => waypost.room('game', PASSWORD).ready)
   const lobby = await tab.run(
-    (waypost) => team.sdk.openDocument(waypost.room('lobby'), PASSWORD).ready,
+    (waypost) => team.sdk.openDocument(waypost.room('lobby', PASSWORD)).ready,
   )
 
   const publish = { document: lobby, name: 'ends', select: (state: State) => state.endsAt }
@@ -59,7 +59,7 @@ async function startEmptyRooms() {
 
   for (const room of ['game', 'lobby']) {
     await tab.run(async (waypost) =>
-      (await team.sdk.openDocument(waypost.room(room), PASSWORD).ready).sync(),
+      (await team.sdk.openDocument(waypost.room(room, PASSWORD)).ready).sync(),
     )
   }
 

@@ -82,11 +82,10 @@ async function runSample(team: Team, userId: string) {
   const log = (line: string) => logged.push(line)
 
   // The simulated edge gives a room a document only with a password.
-  const openDocument = (waypost: Tab['waypost'], lobby: { room: string }) =>
-    team.sdk.openDocument(waypost, lobby, { password: 'secret' })
+  const withPasswords = { room: (name: string) => tab.waypost.room(name, { password: 'secret' }) }
 
-  const played: { game: SampleGame; totalOf(player: string): number } = await tab.run((waypost) =>
-    sample({ ...team.sdk, openDocument }, waypost, room, () => {}, { log }),
+  const played: { game: SampleGame; totalOf(player: string): number } = await tab.run(() =>
+    sample(team.sdk, withPasswords, room, () => {}, { log }),
   )
   await expectStatedOutput(SAMPLES.game, logged)
   return { tab, ...played }

@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, it, vi } from 'vitest'
 import { openCorrespondent } from '../sim/clients/correspondent.ts'
-import { listNames, openCopy } from '../sim/clients/document-copy.ts'
+import { listNames, openCopy, openDraft, openRoomCopy } from '../sim/clients/document-copy.ts'
 import { DAY, errorCode, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
 let team: Team
@@ -44,7 +44,7 @@ async function expectText(tab: Tab, name: string, text: string) {
 
 it("moves the user's own documents, and locks the old key out", async () => {
   const { url } = await write(laptop, 'spec')
-  const poll = await openCopy(laptop, 'poll', { password: 'shared' })
+  const poll = await openRoomCopy(laptop, 'poll')
   await poll.append('poll')
 
   const { id, lost } = await replace(laptop)
@@ -130,7 +130,7 @@ it('another device asks for the new secret, and keeps its unsent edits and the d
 
   phone.device.goOffline()
   await write(phone, 'spec', ' offline')
-  await write(phone, 'draft')
+  await (await openDraft(phone, 'draft')).append('draft', 'device')
   expect(await errorCode(phone.run((waypost) => waypost.signOut()))).toBe('unsent-work')
   await phone.close()
 

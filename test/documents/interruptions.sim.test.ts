@@ -2,16 +2,25 @@
 // storage, with whole clients in virtual time.
 
 import { describe, expect, it } from 'vitest'
+import type { ReadyDocument } from '../../client/documents/index.ts'
 import type { LogPosition } from '../../protocol/documents/entry-bodies.ts'
-import { type DocumentCopy, listNames, openCopy } from '../sim/clients/document-copy.ts'
+import {
+  type DocumentCopy,
+  listNames,
+  openCopy,
+  openDraft,
+  openRoomCopy,
+} from '../sim/clients/document-copy.ts'
 import { HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
+
+type Copy = DocumentCopy<ReadyDocument>
 
 const TEMPORARY = { identity: undefined }
 const FREQUENT_CHECKPOINTS = { vars: { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 2 } }
 
-const openFeed = (tab: Tab) => openCopy(tab, 'feed', { password: 'secret' })
-const sync = (copy: DocumentCopy) => copy.run((document) => document.sync())
-const write = (copy: DocumentCopy, text: string) =>
+const openFeed = (tab: Tab) => openRoomCopy(tab, 'feed')
+const sync = (copy: Copy) => copy.run((document) => document.sync())
+const write = (copy: Copy, text: string) =>
   copy.run(({ doc }) => doc.getText().insert(copy.text.length, text))
 
 async function readFeed(team: Team): Promise<string> {
@@ -20,7 +29,7 @@ async function readFeed(team: Team): Promise<string> {
   return feed.text
 }
 
-function storageAtEdge(team: Team, { document }: DocumentCopy) {
+function storageAtEdge(team: Team, { document }: Copy) {
   const [, object] = [...team.edge.objects].find(([key]) => key.endsWith(document.id)) ?? []
   if (object === undefined) {
     throw new Error('the document has never connected')
@@ -176,7 +185,7 @@ describe('unsent edits', () => {
     const frozen = await team.device('ada').open()
     await team.advance(MINUTE)
     frozen.page.extraLatencyMs = 300
-    await openCopy(frozen, 'other')
+    await openDraft(frozen, 'other')
     await team.advance(3_200)
     frozen.page.suspend()
 
@@ -223,7 +232,7 @@ describe('failing storage', () => {
   it('saves and lists a document once there is space, without another edit', async () => {
     const { team, tab, disk } = await startOffline()
     disk.isFull = true
-    const notes = await openCopy(tab, 'notes')
+    const notes = await openDraft(tab, 'notes')
     await write(notes, 'kept')
     await notes.until(({ error }) => error?.code === 'storage-failed')
 

@@ -21,11 +21,10 @@ const page = Object.assign(new EventTarget(), { hidden: false })
  */
 async function open(edge: string, name: string, password: string): Promise<void> {
   Object.assign(globalThis, { document: page })
-  const { connect } = await import('../../client/index.ts')
+  const { createClient } = await import('../../client/index.ts')
   const { openDocument } = await import('../../client/documents/index.ts')
-  const notes = await openDocument(
-    (await connect(edge, { identity: 'me' })).room(name, { password }),
-  ).ready
+  const waypost = createClient({ edge, identity: 'me' })
+  const notes = await openDocument(waypost.room(name, { password })).ready
   const list = notes.doc.getArray<string>()
   postMessage(list.toArray())
 

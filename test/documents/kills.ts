@@ -130,7 +130,7 @@ class KilledDocument {
     const expected = [...this.claimed.edge]
     await using waypost = await connect(this.#stage.edge.url)
     const notes = await openDocument(waypost.room(this.#name, { password: PASSWORD })).ready
-    for (let waitedMs = 0; notes.state !== 'connected' && waitedMs < 60_000; waitedMs += 20) {
+    for (let waitedMs = 0; notes.state !== 'online' && waitedMs < 60_000; waitedMs += 20) {
       await sleep(20)
     }
 

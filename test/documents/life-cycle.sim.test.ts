@@ -4,7 +4,13 @@ import { beforeEach, expect, it } from 'vitest'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { Role } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
-import { type DocumentCopy, listNames, openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
+import {
+  type DocumentCopy,
+  listNames,
+  openCopy,
+  openDraft,
+  SETTLE_MS,
+} from '../sim/clients/document-copy.ts'
 import { errorCode, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
 let team: Team
@@ -153,10 +159,7 @@ it('a deletion reaches open and closed copies, shares and invitations, and the n
   expect(await errorCode(openCopy(await open('eve'), invitation))).toBe('deleted')
 
   const tablet = await open('ada', 'tablet')
-  const unaware = await openCopy(tablet, 'board')
-  await unaware.expectClosed('deleted')
-
-  for (const tab of [ada, phone, tablet]) {
+  for (const tab of [ada, phone, tablet, tablet]) {
     expect(await errorCode(openCopy(tab, 'board'))).toBe('deleted')
   }
 })
@@ -167,7 +170,7 @@ it('a new device keeps what it wrote under a deleted name until it discards it',
 
   const offline = await open('ada', 'phone')
   offline.device.goOffline()
-  const draft = await openCopy(offline, 'board')
+  const draft = await openDraft(offline, 'board')
   await draft.append('work', 'device')
   await offline.close()
 
@@ -192,7 +195,7 @@ it('a new device keeps what it wrote under a deleted name until it discards it',
 
 it('deleting a document that has never synced erases its unsent edits', async () => {
   const ada = await open('ada')
-  const draft = await openCopy(ada, 'draft')
+  const draft = await openDraft(ada, 'draft')
   await draft.append('secret', 'memory')
   await draft.run((document) => document.delete())
 
@@ -312,7 +315,7 @@ it('adds the initial content of a second call that passes the same Y.Doc', async
 
   await openCopy(ada, 'board', { doc, initial: (empty) => empty.getText().insert(0, 'plan') })
 
-  expect(board.text).toBe('plan')
+  await board.expectText('plan')
 })
 
 it('closes the catalogue again if its notes cannot be read', async () => {

@@ -10,7 +10,9 @@ import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import {
   listDocuments,
+  openDocument,
   openPrivateDocument,
+  type PrivateDocument,
   type SharedDocument,
 } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -49,12 +51,17 @@ const client = (identity?: string, access = withAccess({})) =>
     ...(identity && { identity: `${identity}-${name}`, directory }),
     ...access,
   })
-const users = ({ peers }: SharedDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
+const users = ({ peers }: PrivateDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
 const raw = async (waypost: ReadyWaypost, link: string, ...messages: Uint8Array[]) =>
   rawSocket(edge.url, await accessOf(waypost, link), {
     messages,
     token: await withAccess({}).token(),
   })
+
+async function whenReady(document: SharedDocument) {
+  await document.ready
+  return { state: document.state, text: text(document) }
+}
 
 /**
  * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it
@@ -118,9 +125,14 @@ it('background sync uploads the edits of closed documents, and downloads them to
   const first = await client('ada')
   await edge.kill()
 
-  for (const options of [{}, { password }]) {
-    const document = await openPrivateDocument(first, name, options).ready
+  const openBoth = (waypost: ReadyWaypost) => [
+    openPrivateDocument(waypost, name),
+    openDocument(waypost.room(name, { password })),
+  ]
+
+  for (const document of openBoth(first)) {
     body(document).insert(0, 'offline')
+    await saved(document, 'device')
   }
 
   await first.close()
@@ -140,8 +152,9 @@ it('background sync uploads the edits of closed documents, and downloads them to
   expect(listed.map((each) => each.name)).toEqual([name, name])
   await sync(phone)
 
-  for (const { url } of listed) {
-    expect(text(await openPrivateDocument(phone, url).ready)).toBe('offline')
+  // A document that is ready before it is online has its content from the device.
+  for (const opening of openBoth(phone).map(whenReady)) {
+    expect(await opening).toEqual({ state: 'offline', text: 'offline' })
   }
 })
 
@@ -168,10 +181,12 @@ it('a device that is out of space deletes fully synced closed documents, but nev
   const ada = await openPrivateDocument(waypost, name).ready
   body(ada).insert(0, 'a')
   await expect.poll(() => ada.saved).not.toBe('memory')
-  expect([ada.error?.code, text(await openPrivateDocument(waypost, 'closed').ready)]).toEqual([
-    undefined,
-    '',
-  ])
+  expect([ada.error?.code, await storage.list(`log/${closed.id}/`)]).toEqual([undefined, []])
+
+  // What is left of the copy does not count as its content.
+  const reopened = await whenReady(openPrivateDocument(waypost, 'closed'))
+  expect(reopened).toEqual({ state: 'online', text: 'at the edge' })
+
   isAlwaysFull = true
   body(ada).insert(0, 'b')
   await expect.poll(() => ada.error?.code).toBe('storage-failed')
@@ -225,5 +240,5 @@ it('a closed edge enforces the rights in tokens, and closes sockets that do not 
   await expect
     .poll(framesAfterEvent, { interval: 250 })
     .toContainEqual(expect.objectContaining({ code: 'lease-ended' }))
-  expect([text(ada), ada.state === 'connected']).toEqual(['', true])
+  expect([text(ada), ada.state === 'online']).toEqual(['', true])
 })

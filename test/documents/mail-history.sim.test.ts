@@ -386,9 +386,9 @@ it('drops its error as soon as it has reconnected with the right to write', asyn
 
   access.rights = undefined
   tab.device.goOffline()
-  await team.until(() => history.state === 'reconnecting')
+  await team.until(() => history.state === 'offline')
   tab.device.goOnline()
-  await team.until(() => history.state === 'connected')
+  await team.until(() => history.state === 'online')
   await team.advance(2 * SECOND)
 
   expect(history.error).toBeUndefined()

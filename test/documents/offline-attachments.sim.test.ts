@@ -3,6 +3,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { Attachment } from '../../client/attachments.ts'
 import { CHUNK_BYTES, QUEUED_FILE_BYTES_MAX } from '../../protocol/attachments/limits.ts'
+import { type DocumentCopy, openCopy, openDraft } from '../sim/clients/document-copy.ts'
 import { FakeResponse } from '../sim/clients/http.ts'
 import {
   DAY,
@@ -21,8 +22,10 @@ beforeEach(async () => {
 })
 
 async function openIn(tab: Tab, name = 'board') {
-  const board = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, name).ready)
+  return withHelpers(await openCopy(tab, name))
+}
 
+function withHelpers({ tab, document: board }: DocumentCopy) {
   const attach = (file = createFile()) =>
     tab.run(async () => {
       const attachment = await board.attach(file)
@@ -113,7 +116,7 @@ it("still serves a file after the edge has lost its document's list of files", a
 it('makes `sync()` wait for the file of a document that was created offline', async () => {
   const tab = await team.device('ada').open()
   tab.device.goOffline()
-  const ada = await openIn(tab)
+  const ada = withHelpers(await openDraft(tab, 'board'))
   const photo = await ada.attach()
 
   ada.device.goOnline()
@@ -193,7 +196,7 @@ it('reports a refused file, keeps it, and tries it again', async () => {
   await team.advance(MINUTE)
 
   expect(reported).toContain(photo.id)
-  expect(ada.board).toMatchObject({ state: 'connected', saved: 'device', error: { code: 'quota' } })
+  expect(ada.board).toMatchObject({ state: 'online', saved: 'device', error: { code: 'quota' } })
   expect(await errorCode(ada.tab.run(() => ada.board.sync()))).toBe('quota')
   expect(await errorCode(ada.download(photo))).toBe('none')
   expect(bob.board.doc.getMap().get('photo')).toEqual(photo)
@@ -310,7 +313,7 @@ it.each(['detach offline', 'detach online', 'discard'])(
 
     if (action !== 'detach online') {
       ada.device.goOffline()
-      await team.until(() => ada.board.state === 'reconnecting')
+      await team.until(() => ada.board.state === 'offline')
     }
 
     await ada.tab.run(() =>
@@ -355,10 +358,10 @@ it("stops another tab's upload of a file that is detached offline", async () => 
     }
   }
   ada.device.goOnline()
-  await team.until(() => ada.board.state === 'connected' && other.board.state === 'connected')
+  await team.until(() => ada.board.state === 'online' && other.board.state === 'online')
   await team.advance(3_000)
   ada.device.goOffline()
-  await team.until(() => other.board.state === 'reconnecting')
+  await team.until(() => other.board.state === 'offline')
 
   expect(await errorCode(other.tab.run(() => other.board.detach(photo)))).toBe('none')
   await team.advance(100)
@@ -491,7 +494,7 @@ it('counts the file of another tab, and takes it over, while both are connected'
   const photo = await ada.attach()
   await team.advance(MINUTE)
 
-  expect([other.board.state, other.board.saved]).toEqual(['connected', 'device'])
+  expect([other.board.state, other.board.saved]).toEqual(['online', 'device'])
   expect(await errorCode(other.tab.run(() => other.board.sync()))).not.toBe('none')
 
   ada.tab.crash()
@@ -574,7 +577,7 @@ it('keeps a file that a new device has attached to a deleted document', async ()
   await ada.tab.run(() => ada.board.delete())
   const tab = await team.device('ada', 'phone').open()
   tab.device.goOffline()
-  const phone = await openIn(tab)
+  const phone = withHelpers(await openDraft(tab, 'board'))
   const photo = await tab.run(() => phone.board.attach(createFile()))
   tab.device.goOnline()
   await team.advance(MINUTE)

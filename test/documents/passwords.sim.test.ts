@@ -1,7 +1,7 @@
-// Tests what a device keeps of a document's password.
+// Tests what a device keeps of a room's password.
 
 import { expect, it } from 'vitest'
-import { openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
+import { openRoomCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
 import { startTeam } from '../sim/clients/team.ts'
 
 // The slow derivation normalizes a password, so it turns these two spellings into the same key. A
@@ -14,9 +14,9 @@ it('stores nothing that depends on a guessable password except through the slow 
   const tab = await team.device('ada').open()
 
   const visit = async (password: string) => {
-    const notes = await openCopy(tab, 'notes', { password })
+    const notes = await openRoomCopy(tab, 'notes', password)
     await team.advance(SETTLE_MS)
-    await notes.close()
+    await notes.run(({ room }) => room.close())
     await team.advance(SETTLE_MS)
 
     const entries = await tab.run((waypost) =>

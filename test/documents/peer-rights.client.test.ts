@@ -6,8 +6,10 @@ import { getClient } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getConnectivity } from '../../client/core/internals.ts'
 import {
+  getAwareness,
   openDocument,
   openPrivateDocument,
+  type RoomDocument,
   type SharedDocument,
 } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
@@ -78,12 +80,27 @@ async function meeting(...peers: ReadyWaypost[]): Promise<void> {
   await vi.waitUntil(() => peers.every(seesAll), 20_000)
 }
 
-const users = ({ peers }: SharedDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
+/** Opens the document of a second room, which has a password, and waits for the peers in it. */
+async function openInRoom<Peers extends ReadyWaypost[]>(name: string, ...peers: Peers) {
+  const documents: RoomDocument[] = []
+  for (const peer of peers) {
+    documents.push(await openDocument(peer.room(`${name}-board`, { password })).ready)
+  }
+
+  for (const { room } of documents) {
+    await expect.poll(() => room.peers).toHaveLength(peers.length - 1)
+  }
+
+  return documents as { [Index in keyof Peers]: RoomDocument }
+}
+
+const users = (document: SharedDocument) =>
+  [...getAwareness(document).getStates().values()].flatMap(({ user }) => user ?? [])
 
 async function loseEdge(proxy: FlakyProxy, ...documents: SharedDocument[]): Promise<void> {
   await Promise.all(documents.map(synced))
   proxy.refuse()
-  await expect.poll(() => documents.some((document) => document.state === 'connected')).toBe(false)
+  await expect.poll(() => documents.some((document) => document.state === 'online')).toBe(false)
 }
 
 /**
@@ -109,24 +126,15 @@ it('peers ignore edits sent without the `send` right, and presence sent without 
     withAccess({ rights: ['join', 'send'] }),
   )
 
-  const met = meeting(...peers)
-  const open = (peer: ReadyWaypost) => openDocument(peer.room(name, { password })).ready
-
-  // The pupil is not allowed to create the document. If the pupil reached the edge first, it would
-  // wait 30 seconds before retrying.
-  const teacher = await open(peers[0])
-  await synced(teacher)
-  const [pupil, author] = await Promise.all([open(peers[1]), open(peers[2])])
-  await met
+  const [teacher, pupil, author] = await openInRoom(name, ...peers)
   body(pupil).insert(0, 'before ')
-  author.updatePresence({ user: 'author' })
+  getAwareness(author).setLocalStateField('user', 'author')
   await loseEdge(proxy, teacher, pupil, author)
   body(pupil).insert(0, 'after ')
-  pupil.updatePresence({ user: 'pupil' })
+  getAwareness(pupil).setLocalStateField('user', 'pupil')
   await expect.poll(() => users(teacher)).toContain('pupil')
   await takeTurns(teacher, author, pupil)
   expect([text(teacher), text(author), users(teacher)]).toEqual(['12', '12', ['pupil']])
-  expect(teacher.peers).toMatchObject([{ id: peers[1].id, via: 'direct' }])
 })
 
 it('on a closed edge, peers ignore a writer that hides its token rights by not joining the room of the document', async () => {
@@ -174,9 +182,9 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
   )
 
   const met = meeting(...peers)
-  const open = (peer: ReadyWaypost) => openDocument(peer.room(name, { password })).ready
-  const teacher = await open(peers[0])
-  await synced(teacher)
+  const teacher = await openPrivateDocument(peers[0], name).ready
+  const open = async (peer: ReadyWaypost) =>
+    openPrivateDocument(peer, await teacher.members.invite('write')).ready
   const [author, reader, revoked] = await Promise.all([
     open(peers[1]),
     open(peers[2]),
@@ -194,14 +202,11 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
   expect([text(teacher), text(revoked)]).toEqual(['12', 'REVOKED '])
 })
 
-it('a password-protected document syncs between its members, and sends nothing to a stranger in the same room', async () => {
+it("a room's document syncs between its members, and sends nothing to a linked stranger", async () => {
   const { proxy, name, peers } = await classroom(edges.open, {}, {}, {})
-  const met = meeting(peers[0], peers[1])
   const overheard = vi.fn()
   getFeatureHost(peers[2], 'documents').peers.onMessage(overheard)
-  const ada = await openDocument(peers[0].room(name, { password })).ready
-  const bob = await openDocument(peers[1].room(name, { password })).ready
-  await met
+  const [ada, bob] = await openInRoom(name, peers[0], peers[1])
   await loseEdge(proxy, ada, bob)
   await takeTurns(ada, bob, bob)
   await shows(ada, '12')
@@ -211,9 +216,7 @@ it('a password-protected document syncs between its members, and sends nothing t
 it('an edit that a full link has refused is sent again once the link has room', async () => {
   const { proxy, name, peers } = await classroom(edges.open, {}, {})
   const [ada, bob] = peers
-  const adas = await openDocument(ada.room(name, { password })).ready
-  const bobs = await openDocument(bob.room(name, { password })).ready
-  await meeting(ada, bob)
+  const [adas, bobs] = await openInRoom(name, ada, bob)
   await loseEdge(proxy, adas, bobs)
   body(adas).insert(0, 'one')
   await shows(bobs, 'one')

@@ -1,13 +1,13 @@
 // Tests a document's presence, and its adapter for editors, with whole clients in virtual time.
 
 import { expect, it, vi } from 'vitest'
-import { getAwareness, type SharedDocument } from '../../client/documents/index.ts'
+import { getAwareness, type PrivateDocument } from '../../client/documents/index.ts'
 import { DocumentPresence } from '../../client/documents/presence.ts'
 import { PresenceSync } from '../../client/documents/presence-sync.ts'
 import type { Access } from '../../protocol/core/access/access.ts'
 import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
 
-const listPeers = ({ peers }: SharedDocument) =>
+const listPeers = ({ peers }: PrivateDocument) =>
   peers.map(({ userId, presence }) => ({ userId, ...presence }))
 
 /** Ada has her own document open, and has shared it with Bob, who may only read it. */
@@ -151,17 +151,17 @@ it("an editor's awareness follows the presence, and keeps apart from its other f
   expect(changes).toEqual(['added', 'updated', 'removed'])
 })
 
-it('knows its own claims by the time that it is connected', async () => {
+it('knows its own claims by the time that it is online', async () => {
   const team = await startTeam()
   const claims = { role: 'editor' }
   const ada = await team.device('ada').open({ access: { claims } })
 
-  const claimsOnConnecting = await ada.run(async (waypost) => {
-    const board = await team.sdk.openDocument(waypost.room('board', { password: 'secret' })).ready
-    return new Promise((resolve) => board.on('state', () => resolve(board.self?.claims)))
+  const claimsWhenOnline = await ada.run(async (waypost) => {
+    const board = await team.sdk.openPrivateDocument(waypost, 'board').ready
+    return board.self?.claims
   })
 
-  expect(claimsOnConnecting).toEqual(claims)
+  expect(claimsWhenOnline).toEqual(claims)
 })
 
 it("does not list a linked peer until it knows that peer's user", () => {

@@ -50,7 +50,7 @@ it('the independent reader imports no Waypost code', () => {
   expect(imports.filter((name) => !/^(\.\/|node:|@noble\/|yjs$)/.test(name))).toEqual([])
 })
 
-it('the independent reader can read the checkpoint of a password-protected document', async () => {
+it('the independent reader can read the checkpoint of the document of a room with a password', async () => {
   const open = async () =>
     openDocument((await openClient(edge.url)).room('plän', { password: 'ﬁve' })).ready
   const [ada, bob] = [await open(), await open()]

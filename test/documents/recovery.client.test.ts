@@ -21,12 +21,12 @@ afterAll(() => edge.stop())
 
 it('a document starts syncing once a token endpoint that failed at first has recovered', async () => {
   const endpoint = new TokenEndpoint(502)
-  const document = await openPrivateDocument(
-    await openClient(edge.url, { token: endpoint.token }),
-    'notes',
-  ).ready
+  const waypost = await openClient(edge.url, { token: endpoint.token })
+  const document = openPrivateDocument(waypost, 'notes')
+  document.on('state', () => {})
   await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
-  expect(document.error?.code).toBeUndefined()
+  expect(document.state).toBe('loading')
+  expect(document.error?.message).toContain('token() failed: status 502')
   await expect(document.members.invite('read', { timeoutMs: 50 })).rejects.toMatchObject({
     code: 'timeout',
     message: expect.stringContaining('token() failed: status 502'),
@@ -38,8 +38,8 @@ it('a document starts syncing once a token endpoint that failed at first has rec
 it('a document reports a refusal from token() once, and only retries when it is reopened', async () => {
   const endpoint = new TokenEndpoint(403)
   const waypost = await openClient(edge.url, { token: endpoint.token })
-  const document = await openPrivateDocument(waypost, 'notes').ready
-  await expect.poll(() => document.error?.code).toBe('not-allowed')
+  const document = openPrivateDocument(waypost, 'notes')
+  expect(await codeOf(document.ready)).toBe('not-allowed')
   expect(document.error).toMatchObject({
     code: 'not-allowed',
     message: expect.stringContaining('403'),
@@ -59,12 +59,10 @@ it('a document reports a refusal from token() once, and only retries when it is 
 it('a document reports why the edge refused it, and does not retry', async () => {
   const timers = vi.spyOn(globalThis, 'setTimeout')
   onTestFinished(() => timers.mockRestore())
-  const document = await openPrivateDocument(
-    await openClient(edge.url, withAccess({ rights: ['mail'] })),
-    'notes',
-  ).ready
+  const waypost = await openClient(edge.url, withAccess({ rights: ['mail'] }))
   timers.mockClear()
-  await expect.poll(() => document.error?.code).toBe('not-allowed')
+  const document = openPrivateDocument(waypost, 'notes')
+  expect(await codeOf(document.ready)).toBe('not-allowed')
   expect(document.error?.message).toContain("right 'join'")
   expect(
     timers.mock.calls.filter(([, ms = 0]) => Math.abs(ms - DOCUMENT_RETRY_MS) < 1_000),
@@ -73,15 +71,15 @@ it('a document reports why the edge refused it, and does not retry', async () =>
 
 it('a document retries importing its code after a failed load', async () => {
   const restoreImports = failImportsOf('client/core/edge/requests.ts')
-  const document = await openPrivateDocument(await openClient(edge.url, withAccess({})), 'notes')
-    .ready
+  const document = openPrivateDocument(await openClient(edge.url, withAccess({})), 'notes')
+  document.on('state', () => {})
   const invite = () => document.members.invite('read', { timeoutMs: 20 }).catch(String)
   await expect.poll(invite).toContain('a part of the client did not load')
   restoreImports()
   await synced(document)
 })
 
-it('openDocument and listDocuments honour timeoutMs and signal while storage hangs', async () => {
+it('openPrivateDocument and listDocuments honour timeoutMs and signal while storage hangs', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   getFeatureHost(waypost, 'test') // Creates the storage.
   vi.spyOn(getClient(waypost).parts.storage!, 'list').mockReturnValue(new Promise(() => {}))

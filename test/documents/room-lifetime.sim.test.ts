@@ -25,7 +25,7 @@ it('closes with the room, and still delivers its last edit', async () => {
 
   const bob = await team.device('bob').open()
   const bobs = await bob.run(
-    (waypost) => team.sdk.openDocument(waypost.room('game'), PASSWORD).ready,
+    (waypost) => team.sdk.openDocument(waypost.room('game', PASSWORD)).ready,
   )
   await team.until(() => bobs.doc.getMap('scores').get('ada') === 1)
 })
@@ -38,7 +38,7 @@ it('stays open for another handle of the room', async () => {
 
   await ada.run(() => room.close())
   await ada.run(() => otherGame.sync())
-  expect([game.state, otherGame.state]).toEqual(['closed', 'connected'])
+  expect([game.state, otherGame.state]).toEqual(['closed', 'online'])
 })
 
 it('does not open if the room closes meanwhile', async () => {
@@ -64,7 +64,7 @@ it('has stored its last edit at the edge when `room.close()` resolves', async ()
 
   const bob = await team.device('bob').open()
   const bobs = await bob.run(
-    (waypost) => team.sdk.openDocument(waypost.room('game'), PASSWORD).ready,
+    (waypost) => team.sdk.openDocument(waypost.room('game', PASSWORD)).ready,
   )
   await bob.run(() => bobs.sync())
   expect(bobs.doc.getMap('scores').get('ada')).toBe(1)

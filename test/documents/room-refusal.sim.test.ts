@@ -14,7 +14,7 @@ const addCard = (tab: Tab, board: SharedDocument, card: string) =>
 it('has no role while the room refuses the user, and keeps the edits until it returns', async () => {
   const team = await startTeam()
   const openBoard = (tab: Tab) =>
-    tab.run((waypost) => team.sdk.openDocument(waypost.room('board'), PASSWORD).ready)
+    tab.run((waypost) => team.sdk.openDocument(waypost.room('board', PASSWORD)).ready)
 
   const device = team.device('dee')
   const access = { rooms: ['board'] }
@@ -30,15 +30,15 @@ it('has no role while the room refuses the user, and keeps the edits until it re
   device.sleep(2 * HOUR)
   await team.advance(2 * HOUR)
   device.goOnline()
-  await team.until(() => board.state === 'closed')
-  expect([board.role, board.error?.code]).toEqual([undefined, 'not-allowed'])
+  await team.until(() => board.state === 'closed' && board.role === undefined)
+  expect(board.error?.code).toBe('not-allowed')
 
   await addCard(tab, board, 'after')
   await team.advance(MINUTE)
   device.goOffline()
   tab = await tab.reload()
   board = await openBoard(tab)
-  expect([board.role, board.state]).toEqual([undefined, 'connecting'])
+  expect([board.role, board.state]).toEqual([undefined, 'offline'])
 
   access.rooms = ['board']
   device.goOnline()
@@ -55,15 +55,14 @@ it('goes on reporting where the edits are after a removal, until it is closed', 
   const access = { rooms: ['board'] }
   const tab = await team.device('dee').open({ access })
   const board = await tab.run(
-    (waypost) => team.sdk.openDocument(waypost.room('board'), PASSWORD).ready,
+    (waypost) => team.sdk.openDocument(waypost.room('board', PASSWORD)).ready,
   )
   await tab.run(() => board.sync())
 
   // Like `useDocument`, we read `saved` only when there is an event.
   const shown: string[] = []
-  for (const event of ['state', 'status'] as const) {
-    await tab.run(() => board.on(event, () => shown.push(board.saved)))
-  }
+  const show = () => shown.push(board.saved)
+  await tab.run(() => [board.on('state', show), board.on('status', show)])
 
   tab.device.goOffline()
   await addCard(tab, board, 'before')
@@ -96,7 +95,7 @@ async function editWhileServerAnswers(failureStatus: number) {
       ? team.token({ userId: 'dee' })
       : (new FakeResponse('', server) as unknown as Response)
   const openBoard = (tab: Tab) =>
-    tab.run((waypost) => team.sdk.openDocument(waypost.room('board'), PASSWORD).ready)
+    tab.run((waypost) => team.sdk.openDocument(waypost.room('board', PASSWORD)).ready)
 
   const tab = await team.device('dee').open({ token })
   const board = await openBoard(tab)
@@ -189,6 +188,6 @@ it('gives a removed member of a shared document no role after a reload, until it
 
   await addBob()
   bob.device.goOnline()
-  await team.until(() => copy.state === 'connected')
+  await team.until(() => copy.state === 'online')
   expect(copy.role).toBe('write')
 })

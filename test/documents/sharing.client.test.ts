@@ -9,7 +9,7 @@ import {
   type ListedDocument,
   listDocuments,
   openPrivateDocument,
-  type SharedDocument,
+  type PrivateDocument,
   watchDocuments,
 } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -31,7 +31,7 @@ const user = async (name: string) => {
   const userId = newUser(name)
   return { userId, client: await open(userId) }
 }
-const roles = ({ members }: SharedDocument) =>
+const roles = ({ members }: PrivateDocument) =>
   members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
 const backgroundSync = (waypost: ReadyWaypost) =>
@@ -197,7 +197,7 @@ it("the edge takes a share only from an admin and for a member, and lets nobody 
   await spec.members.add({ userId: bob.userId }, 'write')
   await spec.members.add({ userId: eve.userId }, 'write')
   await synced(trap)
-  const send = async (method: string, { id }: SharedDocument) => {
+  const send = async (method: string, { id }: PrivateDocument) => {
     const init = { method, body: method === 'PUT' ? new Uint8Array(1_200) : null }
     return (
       await getFeatureHost(eve.client, 'documents').edge.fetch(
@@ -234,10 +234,9 @@ it.each(['at once', 'offline'])(
       await edge.kill()
     }
 
-    const copies = await Promise.all(
-      devices.map((device) => openPrivateDocument(device, 'spec', { initial }).ready),
-    )
+    const copies = devices.map((device) => openPrivateDocument(device, 'spec', { initial }))
     for (const copy of copies) {
+      await expect.poll(() => text(copy)).toContain('plan')
       body(copy).insert(4, '!')
     }
 

@@ -14,36 +14,36 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { deviceDirectory, newUser } from '../support/users.ts'
 
-const APP = `import { connect } from 'waypost'
-import { openDocument } from 'waypost/documents'
+const APP = `import { createClient } from 'waypost'
+import { openDocument, openPrivateDocument } from 'waypost/documents'
 
-const { client, document, options, usesReact } = JSON.parse(decodeURIComponent(location.search.slice(1)))
+const { client, room, password, name, usesReact } = JSON.parse(decodeURIComponent(location.search.slice(1)))
 const { token, secret, ...rest } = client
 const user = token && { token: () => token, identity: { name: 'ada', secret: () => secret } }
-const leaving = new AbortController()
-const edge = location.hash.slice(1)
-const settings = { ...rest, ...user, signal: leaving.signal }
-const show = (notes) => Object.assign(globalThis, { notes, text: notes?.doc.getText() })
-Object.assign(globalThis, { leaving, openDocument, errors: [] })
+const settings = { edge: location.hash.slice(1), ...user, ...rest }
+const show = (notes) => Object.assign(globalThis, { notes, text: notes.doc.getText() })
+const open = () => room ? openDocument(waypost.room(room, { password })) : openPrivateDocument(waypost, name)
+Object.assign(globalThis, { open, openPrivateDocument, errors: [] })
 addEventListener('error', ({ error }) => errors.push(error.code))
 
 if (usesReact) {
   Promise.all([import('react'), import('react-dom/client'), import('waypost/react')]).then(render)
 } else {
-  globalThis.connecting = connect(edge, settings)
+  globalThis.waypost = createClient(settings)
 }
-if (!usesReact && document !== undefined) {
-  openDocument(connecting, document, options).then(show, ({ code, reason }) => { globalThis.refusal = reason ?? code })
+if (!usesReact && (room || name)) {
+  const { doc, ready } = open()
+  ready.then(show, ({ code, reason }) => Object.assign(globalThis, { refusal: reason ?? code, text: doc.getText() }))
 }
 
-function render([{ createElement }, { createRoot }, { useDocument, useWaypost }]) {
+function render([{ createElement, Suspense }, { createRoot }, { useDocument, useRoom, WaypostProvider }]) {
   function Notes() {
-    const [, { connecting }] = useWaypost(edge, settings)
-    const [notes, { state }] = useDocument(connecting, document, options)
+    const notes = useDocument(useRoom(room))
     show(notes)
-    return state
+    return notes.state
   }
-  createRoot(globalThis.document.body).render(createElement(Notes))
+  const notes = createElement(Suspense, {}, createElement(Notes))
+  createRoot(document.body).render(createElement(WaypostProvider, settings, notes))
 }`
 
 const SOON = { timeout: 15_000 }
@@ -51,8 +51,10 @@ const AUTH = { auth: '/login' }
 
 interface Visit {
   readonly client: object
-  readonly document?: string | { readonly room: string }
-  readonly options?: object
+  readonly room?: string
+  readonly password?: string | undefined
+  /** The name of a private document, which is opened instead of a room's. */
+  readonly name?: string
   readonly usesReact?: boolean
 }
 
@@ -95,7 +97,7 @@ async function load(page: Page, visit: Visit): Promise<void> {
   await page.waitForLoadState()
 }
 
-/** Withholds scripts that `connect()` waits for. Resolves to a function that lets them arrive. */
+/** Withholds scripts that the client waits for. Resolves to a function that lets them arrive. */
 async function loadWithoutClient(page: Page, visit: Visit): Promise<() => void> {
   const released = Promise.withResolvers<void>()
   await page.goto('about:blank')
@@ -125,14 +127,14 @@ async function type(page: Page, text: string): Promise<void> {
 }
 
 /** Visits a room's document for the first time, and writes to it. */
-async function firstVisit(options = {}) {
+async function firstVisit(password?: string) {
   const userId = newUser('ada')
   const login = await new Browser(edge.url).logIn(userId)
-  const visit = { client: AUTH, document: { room: `acme/${newRoom()}` }, options }
+  const visit = { client: AUTH, room: `acme/${newRoom()}`, password }
   const page = await newDevice(login)
 
   await load(page, visit)
-  await shows(page, { state: 'connected' })
+  await shows(page, { state: 'online' })
   await type(page, 'one')
   await page.evaluate('notes.sync()')
 
@@ -144,7 +146,7 @@ it('shows and stores edits without a client or a login handler, and syncs them l
 
   login.isOffline = true
   await loadWithoutClient(page, visit)
-  await shows(page, { text: 'one', state: 'connecting', role: 'write', saved: 'edge' })
+  await shows(page, { text: 'one', state: 'offline', role: 'write', saved: 'edge' })
   await type(page, ' two')
   await shows(page, { saved: 'device' })
 
@@ -152,27 +154,27 @@ it('shows and stores edits without a client or a login handler, and syncs them l
   const release = await loadWithoutClient(page, visit)
   await shows(page, { text: 'one two', saved: 'device' })
   await type(page, ' three')
-  await page.evaluate("notes.updatePresence({ user: 'Ada' })")
+  await page.evaluate("notes.room.updatePresence({ user: 'Ada' })")
   const syncing = page.evaluate('notes.sync()')
   release()
   await syncing
-  await shows(page, { state: 'connected', saved: 'edge' })
+  await shows(page, { state: 'online', saved: 'edge' })
 
   const bob = await newDevice(await new Browser(edge.url).logIn(newUser('bob')))
   await load(bob, visit)
   await shows(bob, { text: 'one two three' })
   await expect
-    .poll(() => bob.evaluate('notes.peers.map((peer) => peer.presence)'), SOON)
+    .poll(() => bob.evaluate('notes.room.peers.map((peer) => peer.presence)'), SOON)
     .toContainEqual({ user: 'Ada' })
   await type(bob, ' four')
   await shows(page, { text: 'one two three four' })
 
   // Signing out rejects if an early edit has stayed behind as unsent.
-  await page.evaluate('connecting.then((waypost) => waypost.signOut())')
+  await page.evaluate('waypost.signOut()')
   await shows(page, { state: 'closed', error: 'signed-out' })
 })
 
-it('shares one Y.Doc among early and later handles, and merges the edits of two tabs', async () => {
+it('shares one Y.Doc among its handles, and merges the edits of two tabs', async () => {
   const { visit, page } = await firstVisit()
   const second = await page.context().newPage()
   const releases = [await loadWithoutClient(page, visit), await loadWithoutClient(second, visit)]
@@ -183,24 +185,14 @@ it('shares one Y.Doc among early and later handles, and merges the edits of two 
 
   await Promise.all([type(page, '!'), type(second, '!')])
 
-  const reopen = (client: string) =>
-    page.evaluate(`(async () => {
-      const other = await openDocument(${client}, ${JSON.stringify(visit.document)})
-      await other.close()
-      return other.doc === notes.doc
-    })()`)
-
-  expect(await reopen('connecting')).toBe(true)
-  const later = reopen('await connecting')
+  expect(await page.evaluate('open().doc === notes.doc')).toBe(true)
 
   for (const release of releases) {
     release()
   }
 
-  expect(await later).toBe(true)
-
   for (const tab of [page, second]) {
-    await shows(tab, { text: 'one!!', state: 'connected', saved: 'edge' })
+    await shows(tab, { text: 'one!!', state: 'online', saved: 'edge' })
   }
 })
 
@@ -209,16 +201,16 @@ it("does not show the last user's copy once the handler names nobody, or somebod
 
   login.session = undefined
   const release = await loadWithoutClient(page, visit)
-  await shows(page, { refusal: 'signed-out', text: undefined })
+  await shows(page, { refusal: 'signed-out', text: '' })
   release()
 
   await login.logIn(userId)
   await load(page, visit)
-  await shows(page, { text: 'one', state: 'connected' })
+  await shows(page, { text: 'one', state: 'online' })
 
   await login.logIn(newUser('eve'), { rooms: ['other/*'] })
   await load(page, visit)
-  await shows(page, { refusal: 'not-allowed', text: undefined })
+  await shows(page, { refusal: 'not-allowed', text: '' })
 })
 
 it('keeps a separate copy for each network to which the handler admits the user', async () => {
@@ -226,13 +218,13 @@ it('keeps a separate copy for each network to which the handler admits the user'
 
   login.moveTo('globex')
   await load(page, visit)
-  await shows(page, { text: '', state: 'connected' })
+  await shows(page, { text: '', state: 'online' })
   await type(page, 'two')
   await page.evaluate('notes.sync()')
 
   login.isOffline = true
   await loadWithoutClient(page, visit)
-  await shows(page, { text: 'two', state: 'connecting' })
+  await shows(page, { text: 'two', state: 'offline' })
 })
 
 it('shows nothing while a slow handler is about to refuse', async () => {
@@ -244,10 +236,10 @@ it('shows nothing while a slow handler is about to refuse', async () => {
 
   await load(page, visit)
 
-  await shows(page, { refusal: 'signed-out', text: undefined })
+  await shows(page, { refusal: 'signed-out', text: '' })
 })
 
-it('opens as the last user, like connect(), if the handler never answers', async () => {
+it('opens as the last user, like the client, if the handler never answers', async () => {
   const { visit, page } = await firstVisit()
   await page.context().route('**/login', () => {})
 
@@ -257,58 +249,13 @@ it('opens as the last user, like connect(), if the handler never answers', async
   expect(await page.evaluate('performance.now()')).toBeGreaterThan(5_000)
 })
 
-it('closes the copy if connect() fails, and keeps its edits for the next time', async () => {
-  const { visit, page } = await firstVisit()
-  const release = await loadWithoutClient(page, visit)
-  await shows(page, { text: 'one' })
-  await type(page, ' two')
-
-  await page.evaluate('leaving.abort()')
-  await shows(page, { state: 'closed', error: 'aborted', saved: 'device' })
-  await type(page, ' lost')
-  await shows(page, { saved: 'memory' })
-  expect(await page.evaluate('errors')).toEqual(['closed'])
-
-  release()
-  await load(page, visit)
-  await shows(page, { text: 'one two', saved: 'edge' })
-})
-
-it('keeps storing edits if another handle opens and closes before the first attaches', async () => {
-  const password = crypto.randomUUID()
-  const { visit, page } = await firstVisit({ password })
-  const release = await loadWithoutClient(page, visit)
-  await shows(page, { text: 'one' })
-
-  // The first handle has to hash the password, whereas the URL leads straight to the document.
-  await page.evaluate(`{
-    const { digest } = SubtleCrypto.prototype
-    globalThis.hashing = Promise.withResolvers()
-    SubtleCrypto.prototype.digest = async function (algorithm, bytes) {
-      if (new TextDecoder().decode(bytes).includes('${password}')) await hashing.promise
-      return digest.call(this, algorithm, bytes)
-    }
-  }`)
-
-  release()
-  await page.evaluate('(async () => (await openDocument(await connecting, notes.url)).close())()')
-  await type(page, ' two')
-  await shows(page, { state: 'connecting' })
-  await page.evaluate('hashing.resolve()')
-
-  await shows(page, { state: 'connected', saved: 'edge', error: undefined })
-  await page.evaluate('notes.close()')
-  await load(page, visit)
-  await shows(page, { text: 'one two' })
-})
-
 it.each([
   { password: 'correct horse', derivations: 1 },
   { password: crypto.randomUUID(), derivations: 0 },
 ])(
   'reopens with a password after $derivations slow derivations',
   async ({ password, derivations }) => {
-    const { visit, page } = await firstVisit({ password })
+    const { visit, page } = await firstVisit(password)
     await page.addInitScript(`{
     const { deriveBits } = SubtleCrypto.prototype
     globalThis.derivations = 0
@@ -319,26 +266,26 @@ it.each([
   }`)
 
     const release = await loadWithoutClient(page, visit)
-    await shows(page, { text: 'one', state: 'connecting' })
+    await shows(page, { text: 'one', state: 'offline' })
     release()
-    await shows(page, { state: 'connected' })
+    await shows(page, { state: 'online' })
     expect(await page.evaluate('derivations')).toBe(derivations)
 
-    await load(page, { ...visit, options: { password: 'wrong' } })
-    await shows(page, { text: '' })
+    await load(page, { ...visit, password: 'wrong' })
+    await shows(page, { text: '', state: 'online' })
   },
 )
 
 it('gives a React component the copy, and keeps the handle when the client starts', async () => {
   const { visit, page } = await firstVisit()
   const release = await loadWithoutClient(page, { ...visit, usesReact: true })
-  await shows(page, { text: 'one', state: 'connecting' })
+  await shows(page, { text: 'one', state: 'offline' })
   await type(page, ' two')
   await page.evaluate('void (globalThis.first = notes)')
 
   release()
 
-  await expect.poll(() => page.textContent('body'), SOON).toBe('connected')
+  await expect.poll(() => page.textContent('body'), SOON).toBe('online')
   await shows(page, { text: 'one two', saved: 'edge' })
   expect(await page.evaluate('notes === first')).toBe(true)
 })
@@ -359,8 +306,8 @@ it('keeps to its timeout while its code is downloading', async () => {
   await page.route(/\/assets\/calls\d?-/, () => {})
   await load(page, { client: AUTH })
 
-  const code = await page.evaluate(`connecting
-    .then((waypost) => openDocument(waypost, 'notes', { timeoutMs: 50 }))
+  const code = await page.evaluate(`waypost.ready
+    .then(() => openPrivateDocument(waypost, 'notes', { timeoutMs: 50 }).ready)
     .catch(({ code }) => code)`)
 
   expect(code).toBe('timeout')
@@ -372,7 +319,7 @@ it('closes the copy when another tab signs out', async () => {
   await loadWithoutClient(second, visit)
   await shows(second, { text: 'one' })
 
-  await page.evaluate('connecting.then((waypost) => waypost.signOut())')
+  await page.evaluate('waypost.signOut()')
 
   await shows(second, { state: 'closed', error: 'signed-out' })
 })
@@ -384,32 +331,31 @@ it("never stores a reader's edit", async () => {
   await load(page, visit)
   await shows(page, { text: 'one', role: 'read' })
   await page.evaluate('notes.sync()')
-  await page.evaluate('connecting.then((waypost) => waypost.close())') // This waits for the disk.
+  await page.evaluate('waypost.close()') // This waits for the disk.
 
   const release = await loadWithoutClient(page, visit)
   await shows(page, { text: 'one', role: 'read' })
   await type(page, ' forged')
   await shows(page, { error: 'read-only', saved: 'memory' })
   release()
-  await shows(page, { state: 'connected', error: 'read-only', saved: 'memory' })
+  await shows(page, { state: 'online', error: 'read-only', saved: 'memory' })
 
   await loadWithoutClient(page, visit)
   await shows(page, { text: 'one' })
 })
 
-it("needs the identity's passphrase and the document's password", async () => {
-  const client = { identity: { name: 'ada', passphrase: 'open sesame' } }
-  const visit = { client, document: 'notes', options: { password: 'correct horse' } }
+it("needs the identity's passphrase", async () => {
+  const token = await createToken(TOKEN_SECRET, {})
+  const identity = { name: 'ada', passphrase: 'open sesame' }
+  const visit = { client: { token, identity }, name: 'notes' }
   const page = await newDevice()
   await load(page, visit)
-  await shows(page, { text: '' })
+  await shows(page, { text: '', state: 'online' })
   await type(page, 'secret')
-  await shows(page, { saved: 'device' })
+  await page.evaluate('notes.sync()')
 
-  await load(page, { ...visit, client: { identity: 'ada' } })
-  await shows(page, { refusal: 'passphrase-missing', text: undefined })
-  await load(page, { ...visit, options: { password: 'wrong' } })
-  await shows(page, { text: '' })
+  await load(page, { ...visit, client: { token, identity: 'ada' } })
+  await shows(page, { refusal: 'passphrase-missing', text: '' })
 
   await load(page, visit)
   await shows(page, { text: 'secret' })
@@ -419,10 +365,10 @@ it('does not open on a device that knows of its removal', async () => {
   const userId = newUser('ada')
   const token = await createToken(TOKEN_SECRET, { userId })
   const secret = await createIdentitySecret(TOKEN_SECRET, { network: 'default', userId })
-  const visit = { client: { token, secret }, document: 'notes' }
+  const visit = { client: { token, secret }, name: 'notes' }
   const page = await newDevice()
   await load(page, visit)
-  await shows(page, { state: 'connected' })
+  await shows(page, { state: 'online' })
   await type(page, 'one')
   await page.evaluate('notes.sync()')
 
@@ -433,5 +379,5 @@ it('does not open on a device that knows of its removal', async () => {
   await shows(page, { state: 'closed', error: 'signed-out', reason: 'device-removed' })
 
   await load(page, visit)
-  await shows(page, { refusal: 'device-removed', text: undefined })
+  await shows(page, { refusal: 'device-removed', text: '' })
 })

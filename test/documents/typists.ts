@@ -1,7 +1,7 @@
 // Measures the rows that a crowd of typists writes, with whole clients in virtual time. Unlike
 // costs.ts, it does not depend on one process keeping up with all of them.
 
-import type { SharedDocument } from '../../client/documents/index.ts'
+import type { PrivateDocument } from '../../client/documents/index.ts'
 import { SECOND, startTeam, type Tab } from '../sim/clients/team.ts'
 import type { LongRun } from '../support/long-run.ts'
 
@@ -12,7 +12,7 @@ export const typists: LongRun = {
   size: 30,
   async run(size, { seed }) {
     const team = await startTeam({ seed })
-    const members: { tab: Tab; notes: SharedDocument }[] = []
+    const members: { tab: Tab; notes: PrivateDocument }[] = []
     while (members.length < size) {
       const [admin] = members
       const url = await admin?.tab.run(() => admin.notes.members.invite('write'))

@@ -4,17 +4,19 @@
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
 import {
   type DocumentOptions,
   listDocuments,
+  openDocument,
   openPrivateDocument,
 } from '../../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, synced, text } from '../../documents/contents.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { CLOSED, withAccess } from '../../support/tokens.ts'
 
@@ -93,7 +95,7 @@ it('an invite URL can be used once, by one identity, and grants the role that it
   body(await openPrivateDocument(guest, ada.url).ready).insert(0, 'our ')
   await shows(ada, 'our plan')
   expect(await codeOf(ada.members.remove(link))).toBe('not-found')
-  await expect(openPrivateDocument(late, '#section').ready).rejects.toThrow('URL is incomplete')
+  expect(() => openPrivateDocument(late, '#section')).toThrow('URL is incomplete')
   const cancelled = await ada.members.invite('admin')
   await ada.members.remove(cancelled)
   expect(await codeOf(openPrivateDocument(late, cancelled).ready)).toBe('not-allowed')
@@ -121,27 +123,51 @@ it('a removed member receives no new edits, and its earlier edits remain readabl
 
 // Covers slate-yjs#317 (doubled initial content) and hocuspocus#183 (edits before a reconnect).
 it('offline edits survive a reload, reach other tabs, and merge when the edge returns', async () => {
-  const options = { password, initial: (doc: Y.Doc) => body({ doc }).insert(0, 'title') }
+  const initial = (doc: Y.Doc) => body({ doc }).insert(0, 'title')
+  const openBoard = async (identity?: string) =>
+    openDocument((await client(identity)).room(name, { password }), { initial })
+
   await edge.kill()
-  const [ada, bob] = await Promise.all([open('ada', options), open(undefined, options)])
+  const [ada, bob] = await Promise.all([openBoard('ada'), openBoard()])
+  await Promise.all([shows(ada, 'title'), shows(bob, 'title')])
   body(ada).insert(0, 'A ')
   body(bob).insert(5, ' B')
   expect(ada.saved).toBe('memory')
   await saved(ada, 'device')
   await ada.close()
-  const reloaded = await open('ada', options)
+  const reloaded = await (await openBoard('ada')).ready
   expect([text(reloaded), reloaded.saved, bob.saved]).toEqual(['A title', 'device', 'memory'])
-  body(await open('ada', options)).delete(1, 1)
+  body(await (await openBoard('ada')).ready).delete(1, 1)
   await shows(reloaded, 'Atitle')
   await edge.up()
 
   for (const each of [reloaded, bob]) {
     await shows(each, 'Atitle B')
   }
+})
 
-  await expect(bob.members.invite('read')).rejects.toThrow(
-    'a password-protected document has no members',
-  )
+it("a room's document that is opened in an outage, without its key, gets ready when the edge returns", async () => {
+  const ada = await openDocument((await client()).room(name)).ready
+  body(ada).insert(0, 'Roadmap')
+  await ada.sync()
+
+  const proxy = await FlakyProxy.before(edge.port)
+  onTestFinished(() => proxy.close())
+  proxy.refuse()
+
+  const room = (await openClient(proxy.url, withAccess({}))).room(name)
+  const bob = openDocument(room)
+  for (const handle of [room, bob]) {
+    handle.on('state', () => {})
+  }
+
+  bob.doc.getArray('cards').push(['made meanwhile'])
+  await expect.poll(() => bob.error?.code).toBe('edge-unreachable')
+  expect([bob.state, bob.saved]).toEqual(['loading', 'memory'])
+
+  proxy.recover()
+  expect(text(await bob.ready)).toBe('Roadmap')
+  await expect.poll(() => ada.doc.getArray('cards').toArray()).toEqual(['made meanwhile'])
 })
 
 it('a large edit survives an edge crash, and a member uploads it again if the edge has lost it', async () => {
@@ -161,7 +187,7 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
     rmSync(join(edge.objects, folder), { recursive: true })
   }
 
-  await expect.poll(() => bob.state === 'connected').toBe(false)
+  await expect.poll(() => bob.state === 'online').toBe(false)
   await edge.up()
   await synced(bob)
   await shows(await openPrivateDocument(await client(), links[1]).ready, long)
@@ -172,9 +198,7 @@ it('a document that is opened with `listed: false` stays off the list', async ()
   await openPrivateDocument(first, 'shown').ready
   await openPrivateDocument(first, 'history', { listed: false }).ready
   expect((await listDocuments(first)).map((each) => each.name)).toEqual(['shown'])
-  await expect(openPrivateDocument(first, 'history', { listed: 0 as never }).ready).rejects.toThrow(
-    TypeError,
-  )
+  expect(() => openPrivateDocument(first, 'history', { listed: 0 as never })).toThrow(TypeError)
 })
 
 it('a client with an older version becomes read-only', async () => {

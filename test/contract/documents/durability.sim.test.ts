@@ -79,7 +79,7 @@ it.each(['sync() has resolved', 'another tab has taken over from a frozen one'])
       notes.tab.page.suspend()
       laptop.goOnline()
       const { document } = await openCopy(await laptop.open(), 'notes')
-      await team.until(() => document.state === 'connected' && document.saved === 'edge')
+      await team.until(() => document.state === 'online' && document.saved === 'edge')
     }
 
     laptop.crash()

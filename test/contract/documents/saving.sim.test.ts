@@ -18,8 +18,8 @@ async function start(options?: TabOptions) {
   const team = await startTeam()
   const openFeed = async (userId: string, tabOptions?: TabOptions) => {
     const tab = await team.device(userId).open(tabOptions)
-    const feed = await tab.run(
-      (waypost) => team.sdk.openDocument(waypost.room('feed', { password: 'secret' })).ready,
+    const feed = await tab.run((waypost) =>
+      team.sdk.openDocument(waypost.room('feed', { password: 'secret' })),
     )
     const write = (text: string) => tab.run(() => feed.doc.getText().insert(0, text))
 
@@ -122,7 +122,7 @@ it.each(['document', 'client'])(
     const { tab, feed, write, readEdge } = await start(TEMPORARY)
 
     await write('posted')
-    expect(feed.state).not.toBe('connected')
+    expect(feed.state).not.toBe('online')
     await tab.run((waypost) => (what === 'client' ? waypost : feed).close())
 
     expect(await readEdge()).toBe('posted')
@@ -224,7 +224,7 @@ it('sync() does not trust a socket that has died unnoticed', async () => {
 
 it('an idle tab polls few documents, but notices its removal from an old one', async () => {
   const team = await startTeam()
-  const { openDocument, listDocuments } = team.sdk
+  const { openPrivateDocument, listDocuments } = team.sdk
   const ada = await team.device('ada').open()
   const firstVisit = await team.device('bob').open()
   const plan = await ada.run((waypost) => openPrivateDocument(waypost, 'plan').ready)

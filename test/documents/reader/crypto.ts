@@ -70,8 +70,8 @@ export const memberId = (signingKey: Uint8Array) =>
 export const documentId = (creator: Uint8Array, salt: Uint8Array) =>
   sha256('waypost/1 document id', creator, salt)
 
-export function passwordSeed(network: string, name: string, password: string): Buffer {
-  const salt = `waypost/1 document password${JSON.stringify([network, name])}`
+export function passwordSeed(network: string, room: string, password: string): Buffer {
+  const salt = `waypost/1 document password${JSON.stringify([network, { room }])}`
   return pbkdf2Sync(password.normalize('NFKC'), salt, 600_000, 32, 'sha256')
 }
 

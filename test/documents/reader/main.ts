@@ -2,7 +2,7 @@
 // protocol/documents/README.md and the page on admission, and imports no Waypost code. It prints a
 // summary and the Y.Text named `body` as JSON.
 //
-//   node main.ts EDGE NAME PASSWORD
+//   node main.ts EDGE ROOM PASSWORD
 //   node main.ts EDGE LINK             joins as a new member, which uses up the link
 
 import { randomBytes } from 'node:crypto'
@@ -11,8 +11,8 @@ import { derive, documentId, join, memberOf, passwordSeed, sha256, uint } from '
 import { NETWORK, openSocket } from './socket.ts'
 import { KIND, Roster, verifiedUpdates } from './verify.ts'
 
-export async function downloadByPassword(edge: string, name: string, password: string) {
-  const seed = passwordSeed(NETWORK, name, password)
+export async function downloadByPassword(edge: string, room: string, password: string) {
+  const seed = passwordSeed(NETWORK, room, password)
   const member = memberOf(seed)
   using socket = await openSocket(edge, documentId(member.id, derive(seed, 'salt')), member)
 
@@ -57,10 +57,10 @@ export async function downloadByUrl(edge: string, link: string) {
 }
 
 if (import.meta.main) {
-  const [edge = '', nameOrUrl = '', password] = process.argv.slice(2)
+  const [edge = '', roomOrUrl = '', password] = process.argv.slice(2)
   const { stored, readKey } = await (password === undefined
-    ? downloadByUrl(edge, nameOrUrl)
-    : downloadByPassword(edge, nameOrUrl, password))
+    ? downloadByUrl(edge, roomOrUrl)
+    : downloadByPassword(edge, roomOrUrl, password))
 
   const doc = new Y.Doc()
   Y.applyUpdate(doc, Y.mergeUpdates(verifiedUpdates(stored, readKey)))

@@ -4,7 +4,7 @@
 // An edit adds a numbered line that stays, and rewrites a draft. A document's history therefore
 // grows much faster than its content, which exposes any cost that follows the history.
 
-import type { SharedDocument } from '../../../../client/documents/index.ts'
+import type { ReadyDocument } from '../../../../client/documents/index.ts'
 import { NEVER } from '../application.ts'
 import type { Team } from '../team.ts'
 import type { Installation } from './installation.ts'
@@ -29,7 +29,7 @@ export class EditLedger {
     this.#report = report
   }
 
-  edit(document: SharedDocument, author: Installation): void {
+  edit(document: ReadyDocument, author: Installation): void {
     // An eviction has closed it, and so the application has disabled its editor.
     if (author.isLost && document.state === 'closed') {
       return
@@ -61,11 +61,11 @@ export class EditLedger {
   }
 
   /** Checks a copy at the end of an undisturbed session that began at `sinceMs`. */
-  check(document: SharedDocument, reader: Installation, sinceMs: number): void {
+  check(document: ReadyDocument, reader: Installation, sinceMs: number): void {
     const { id, state, saved, error } = document
     const copy = `document ${id.slice(0, 6)} at ${reader.name}`
 
-    if (state !== 'connected' || saved !== 'edge' || error !== undefined) {
+    if (state !== 'online' || saved !== 'edge' || error !== undefined) {
       this.#report('not in sync', `${copy}: ${state}, saved ${saved}, error ${error}`)
       return
     }
