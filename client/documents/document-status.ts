@@ -50,12 +50,12 @@ export abstract class DocumentStatus {
 
   /** Why the latest attempt to connect has failed, if it has. */
   get outageError(): WaypostError | undefined {
-    const cause = this.#replica.logSync.connectionError
-    if (cause === undefined || cause instanceof WaypostError) {
-      return cause
+    const { outage } = this.#replica.logSync
+    if (outage?.cause instanceof WaypostError) {
+      return outage.cause
     }
 
-    return new WaypostError('edge-unreachable', 'could not connect to the edge', { cause })
+    return outage && new WaypostError('edge-unreachable', 'could not connect to the edge', outage)
   }
 
   /** The most serious problem, if there are several. */

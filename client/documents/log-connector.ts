@@ -36,6 +36,8 @@ interface Options {
 
 export class LogConnector {
   readonly tasks = new SerialQueue()
+  /** Set from when an attempt fails or a connection is lost, until the edge sends a frame again. */
+  outage: { readonly cause: unknown } | undefined
   readonly #options: Options
   /** After a network failure the socket reconnects by itself, each time with a new connection. */
   #socket: LogSocket | undefined
@@ -71,6 +73,8 @@ export class LogConnector {
         return this.#options.beginAttempt()
       },
       onFrame: (frame) => {
+        this.outage = undefined
+
         if (this.#connection?.isOpen) {
           this.#options.onFrame(this.#connection, frame)
         }
@@ -79,6 +83,7 @@ export class LogConnector {
         if (refusal) {
           this.#interrupt({ problem: 'refused', refusal })
         } else {
+          this.outage = { cause: this.socketError }
           this.#handleConnectionLoss() // The socket reconnects by itself.
         }
       },

@@ -332,6 +332,11 @@ export class LogSync {
     return this.#connections.socketError ?? this.refusal?.error
   }
 
+  /** Unlike `connectionError`, this is undefined while the first attempt is merely under way. */
+  get outage(): LogConnector['outage'] {
+    return this.#connections.outage
+  }
+
   /** A number that grows while content arrives on the current connection. */
   get progress(): number {
     return this.#connections.latest?.progress ?? 0
