@@ -275,6 +275,8 @@ it('keeps the state and the seats through a restart of the edge', async () => {
   const cy = await enter('cy')
   await bob.tab.run(() => bob.say('before'))
 
+  // Any of the three can be the next host, which would undo a move that has not reached it.
+  await team.until(() => cy.game.state.words.length > 0)
   team.edge.restart(3 * SECOND)
   await team.advance(20 * SECOND)
 

@@ -30,7 +30,7 @@ async function readFeed(team: Team): Promise<string> {
 }
 
 function storageAtEdge(team: Team, { document }: Copy) {
-  const [, object] = [...team.edge.objects].find(([key]) => key.endsWith(document.id)) ?? []
+  const [, object] = [...team.edge.objects].find(([key]) => key.includes(document.id)) ?? []
   if (object === undefined) {
     throw new Error('the document has never connected')
   }
@@ -238,7 +238,7 @@ describe('failing storage', () => {
 
     disk.isFull = false
     await team.advance(MINUTE)
-    expect(notes.document).toMatchObject({ saved: 'device', error: undefined })
+    expect(notes.document).toMatchObject({ saved: 'device', error: { code: 'edge-unreachable' } })
 
     expect(await listNames(await tab.reload())).toEqual(['notes'])
   })

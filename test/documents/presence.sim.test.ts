@@ -1,7 +1,7 @@
 // Tests a document's presence, and its adapter for editors, with whole clients in virtual time.
 
 import { expect, it, vi } from 'vitest'
-import { getAwareness, type PrivateDocument } from '../../client/documents/index.ts'
+import type { PrivateDocument } from '../../client/documents/index.ts'
 import { DocumentPresence } from '../../client/documents/presence.ts'
 import { PresenceSync } from '../../client/documents/presence-sync.ts'
 import type { Access } from '../../protocol/core/access/access.ts'
@@ -130,8 +130,8 @@ it('refuses a presence that could not be sent', async () => {
 })
 
 it("an editor's awareness follows the presence, and keeps apart from its other fields", async () => {
-  const { team, bob, adas, bobs } = await shareWithReader()
-  const awareness = getAwareness(adas)
+  const { team, ada, bob, adas, bobs } = await shareWithReader()
+  const awareness = await ada.run(() => team.sdk.getAwareness(adas))
   const changes: string[] = []
   awareness.on('change', (change: Record<string, number[]>) =>
     changes.push(...Object.keys(change).filter((kind) => change[kind]?.length)),
@@ -141,27 +141,26 @@ it("an editor's awareness follows the presence, and keeps apart from its other f
     await team.advance(SECOND)
   }
 
-  await asBob(() => getAwareness(bobs).setLocalStateField('cursor', 7))
+  await asBob(() => team.sdk.getAwareness(bobs).setLocalStateField('cursor', 7))
   await asBob(() => bobs.updatePresence({ cursor: { x: 1 } }))
   expect([...awareness.getStates().values()]).toEqual([{}, { cursor: 7 }])
   expect(adas.peers[0]?.presence.cursor).toEqual({ x: 1 })
 
-  await asBob(() => getAwareness(bobs).setLocalStateField('cursor', 8))
+  await asBob(() => team.sdk.getAwareness(bobs).setLocalStateField('cursor', 8))
   await asBob(() => bobs.updatePresence({ __yjs: 'not JSON' }))
   expect(changes).toEqual(['added', 'updated', 'removed'])
 })
 
-it('knows its own claims by the time that it is online', async () => {
+it('knows its own user by the time that it is online', async () => {
   const team = await startTeam()
-  const claims = { role: 'editor' }
-  const ada = await team.device('ada').open({ access: { claims } })
+  const ada = await team.device('ada').open({ identity: undefined })
 
-  const claimsWhenOnline = await ada.run(async (waypost) => {
+  const userId = await ada.run(async (waypost) => {
     const board = await team.sdk.openPrivateDocument(waypost, 'board').ready
-    return board.self?.claims
+    return board.self?.userId
   })
 
-  expect(claimsWhenOnline).toEqual(claims)
+  expect(userId).toBe('ada')
 })
 
 it("does not list a linked peer until it knows that peer's user", () => {

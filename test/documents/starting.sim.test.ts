@@ -2,8 +2,11 @@
 // storage-first.browser.test.ts covers the same with logins, in a browser.
 
 import { beforeEach, expect, it } from 'vitest'
+import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import { openCopy } from '../sim/clients/document-copy.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
 import { errorCode, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
+import { ServerSocket } from '../sim/clients/workerd.ts'
 
 let team: Team
 beforeEach(async () => {
@@ -113,4 +116,39 @@ it('keeps two handles in sync that open one document by its name and its URL at 
     const { document, text } = await openCopy(tab, nameOrUrl)
     expect([text.length, document.state, document.saved]).toEqual([5, 'online', 'edge'])
   }
+})
+
+it('has no error while its first connection is merely slow', async () => {
+  const tab = await team.device('ada').open()
+  const events: unknown[] = []
+
+  await tab.run((waypost) => {
+    const notes = team.sdk.openPrivateDocument(waypost, 'notes')
+    notes.on('state', (state, error) => events.push([state, error]))
+    return notes.ready
+  })
+
+  expect(events).toEqual([['online', undefined]])
+})
+
+it('keeps trying if the edge refuses a newcomer only for now', async () => {
+  const invitation = await (await writeNotes()).run(({ members }) => members.invite('read'))
+  const bob = await team.device('bob').open()
+  bob.page.intercept = async (request, forward) => {
+    if (!request.url.includes('/documents/')) {
+      return forward()
+    }
+
+    const webSocket = new ServerSocket()
+    webSocket.close(CLOSE_CODE_BASE + REFUSAL['room-full'])
+    return Object.assign(new FakeResponse(''), { webSocket })
+  }
+
+  const notes = await bob.run((waypost) => team.sdk.openPrivateDocument(waypost, invitation))
+  notes.on('state', () => {})
+  await team.advance(MINUTE)
+  expect([notes.state, notes.error?.code]).toEqual(['loading', 'room-full'])
+
+  bob.page.intercept = undefined
+  expect(`${(await bob.run(() => notes.ready)).doc.getText()}`).toBe('one')
 })
