@@ -50,12 +50,17 @@ export abstract class DocumentStatus {
 
   /** Why the latest attempt to connect has failed, if it has. */
   get outageError(): WaypostError | undefined {
-    const { outage } = this.#replica.logSync
-    if (outage?.cause instanceof WaypostError) {
-      return outage.cause
+    return this.#replica.logSync.hasConnectionFailed ? this.delayError : undefined
+  }
+
+  /** Explains a timeout. The cause may be an attempt that is still waiting, as for its token. */
+  get delayError(): WaypostError | undefined {
+    const cause = this.#replica.logSync.connectionError
+    if (cause === undefined || cause instanceof WaypostError) {
+      return cause
     }
 
-    return outage && new WaypostError('edge-unreachable', 'could not connect to the edge', outage)
+    return new WaypostError('edge-unreachable', 'could not connect to the edge', { cause })
   }
 
   /** The most serious problem, if there are several. */

@@ -36,8 +36,8 @@ interface Options {
 
 export class LogConnector {
   readonly tasks = new SerialQueue()
-  /** Set from when an attempt fails or a connection is lost, until the edge sends a frame again. */
-  outage: { readonly cause: unknown } | undefined
+  /** True once a connection, or an attempt to make one, has failed. */
+  hasFailed = false
   readonly #options: Options
   /** After a network failure the socket reconnects by itself, each time with a new connection. */
   #socket: LogSocket | undefined
@@ -73,17 +73,16 @@ export class LogConnector {
         return this.#options.beginAttempt()
       },
       onFrame: (frame) => {
-        this.outage = undefined
-
         if (this.#connection?.isOpen) {
           this.#options.onFrame(this.#connection, frame)
         }
       },
       onLost: (refusal) => {
+        this.hasFailed = true
+
         if (refusal) {
           this.#interrupt({ problem: 'refused', refusal })
         } else {
-          this.outage = { cause: this.socketError }
           this.#handleConnectionLoss() // The socket reconnects by itself.
         }
       },

@@ -332,9 +332,9 @@ export class LogSync {
     return this.#connections.socketError ?? this.refusal?.error
   }
 
-  /** Unlike `connectionError`, this is undefined while the first attempt is merely under way. */
-  get outage(): LogConnector['outage'] {
-    return this.#connections.outage
+  /** While this is false, `connectionError` can only say what the first attempt is waiting for. */
+  get hasConnectionFailed(): boolean {
+    return this.#connections.hasFailed
   }
 
   /** A number that grows while content arrives on the current connection. */
