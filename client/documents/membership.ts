@@ -106,7 +106,7 @@ export class Membership {
     return this.role === 'read'
   }
 
-  /** True for a password-protected document, whose users all share the creator's slot. */
+  /** True in a room with a password, whose users all share the creator's slot. */
   get hasPassword(): boolean {
     // Only such a document has a creator with the role `write`. Any other's creator is an admin.
     const [creatorSlot] = this.roster.slots

@@ -14,7 +14,8 @@ import { KIND, Roster, verifiedUpdates } from './verify.ts'
 export async function downloadByPassword(edge: string, room: string, password: string) {
   const seed = passwordSeed(NETWORK, room, password)
   const member = memberOf(seed)
-  using socket = await openSocket(edge, documentId(member.id, derive(seed, 'salt')), member)
+  const id = documentId(member.id, derive(seed, 'salt'))
+  using socket = await openSocket(edge, id, member, room)
 
   return { stored: await socket.readAll(), readKey: derive(seed, 'read') }
 }

@@ -144,12 +144,17 @@ class PageReader {
   }
 }
 
-export async function openSocket(edge: string, id: Buffer, member: Member) {
+export async function openSocket(edge: string, id: Buffer, member: Member, room?: string) {
   const reader = new PageReader(id, member)
   const { stored } = reader
 
   const pass = await passOf(edge, member)
-  const socket = new WebSocket(urlOf(edge, id), subprotocolsOf(pass, reader.request()))
+  const url = new URL(urlOf(edge, id))
+  if (room !== undefined) {
+    url.searchParams.set('room', room)
+  }
+
+  const socket = new WebSocket(url, subprotocolsOf(pass, reader.request()))
   const next = receiverOf(socket)
   const readPage = async () => reader.add(await next(FRAME.page))
 
