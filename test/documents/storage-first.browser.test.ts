@@ -267,9 +267,12 @@ it.each([
 
     const release = await loadWithoutClient(page, visit)
     await shows(page, { text: 'one', state: 'offline' })
+    expect(await page.evaluate('derivations')).toBe(derivations)
+
+    // The client reuses the document's key, and derives only that of the room.
     release()
     await shows(page, { state: 'online' })
-    expect(await page.evaluate('derivations')).toBe(derivations)
+    expect(await page.evaluate('derivations')).toBe(derivations + 1)
 
     await load(page, { ...visit, password: 'wrong' })
     await shows(page, { text: '', state: 'online' })
