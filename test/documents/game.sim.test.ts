@@ -82,11 +82,10 @@ async function runSample(team: Team, userId: string) {
   const log = (line: string) => logged.push(line)
 
   // The simulated edge gives a room a document only with a password.
-  const openDocument = (waypost: Tab['waypost'], lobby: { room: string }) =>
-    team.sdk.openDocument(waypost, lobby, { password: 'secret' })
+  const withPasswords = { room: (name: string) => tab.waypost.room(name, { password: 'secret' }) }
 
-  const played: { game: SampleGame; totalOf(player: string): number } = await tab.run((waypost) =>
-    sample({ ...team.sdk, openDocument }, waypost, room, () => {}, { log }),
+  const played: { game: SampleGame; totalOf(player: string): number } = await tab.run(() =>
+    sample(team.sdk, withPasswords, room, () => {}, { log }),
   )
   await expectStatedOutput(SAMPLES.game, logged)
   return { tab, ...played }
@@ -276,6 +275,8 @@ it('keeps the state and the seats through a restart of the edge', async () => {
   const cy = await enter('cy')
   await bob.tab.run(() => bob.say('before'))
 
+  // Any of the three can be the next host, which would undo a move that has not reached it.
+  await team.until(() => cy.game.state.words.length > 0)
   team.edge.restart(3 * SECOND)
   await team.advance(20 * SECOND)
 
