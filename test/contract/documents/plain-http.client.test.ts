@@ -12,6 +12,6 @@ it('says that a password needs crypto.subtle', async () => {
   ).ready
   await expect(opening).rejects.toMatchObject({
     code: 'unsupported',
-    message: expect.stringContaining('document passwords need crypto.subtle'),
+    message: expect.stringContaining('room passwords need crypto.subtle'),
   })
 })

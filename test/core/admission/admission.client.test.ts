@@ -60,7 +60,7 @@ describe('a pass', () => {
     const room = await waypost.room(newRoom()).ready
     await expect.poll(() => passes.length).toBe(2)
     await waypost.room(newRoom()).ready
-    expect([room.state, (await passesGiven(edge)) - before]).toEqual(['connected', 1])
+    expect([room.state, (await passesGiven(edge)) - before]).toEqual(['online', 1])
   })
 })
 
@@ -71,7 +71,7 @@ describe('proof of work for a pass', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('is interrupted, and join() rejects, if the call is aborted or times out or the client closes', async () => {
+  it('is interrupted, and `ready` rejects, if the call is aborted or times out or the client closes', async () => {
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
     const aborted = codeOf(waypost.room(newRoom(), { signal: abort.signal }).ready)
@@ -117,7 +117,7 @@ describe('rotation of PASS_SECRET', () => {
     const areBack = () =>
       expect
         .poll(together, { timeout: 30_000 })
-        .toEqual(Array.from({ length: 2 }, () => ['connected', 1]))
+        .toEqual(Array.from({ length: 2 }, () => ['online', 1]))
     await areBack()
     expect(await passesGiven(edge)).toBe(2)
 
