@@ -1,3 +1,4 @@
+// Shows why a page cannot be opened, for example if the edge has refused its room.
 'use client'
 
 export default function ErrorPage({ error, reset }: { error: Error; reset(): void }) {

@@ -1,4 +1,5 @@
-// Binds Excalidraw to a document. Its shapes are in a Y.Map, and its pointers in the room's presence.
+// Binds Excalidraw to a document. Its shapes are in a Y.Map, and its pointers in the room's
+// presence.
 import {
   CaptureUpdateAction,
   Excalidraw,

@@ -1,5 +1,5 @@
-'use client'
 // A page is a room. Its notes and its drawing are both in the room's document.
+'use client'
 import dynamic from 'next/dynamic'
 import { Suspense, use, useSyncExternalStore } from 'react'
 import type { Room } from 'waypost'

@@ -1,5 +1,5 @@
-'use client'
 // The frame around a signed-in user's pages. The provider follows the user's id.
+'use client'
 import Link from 'next/link'
 import { useRouter } from 'next/navigation'
 import { createContext, type ReactNode, useEffect } from 'react'

@@ -1,3 +1,4 @@
+// The form for signing in and for creating an account. Neither reloads the page.
 'use client'
 import { useRouter } from 'next/navigation'
 import { type SubmitEvent, useState, useTransition } from 'react'

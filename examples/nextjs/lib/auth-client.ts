@@ -1,3 +1,4 @@
+// The browser's side of better-auth.
 import { createAuthClient } from 'better-auth/react'
 
 export const authClient = createAuthClient()

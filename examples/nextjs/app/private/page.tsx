@@ -1,3 +1,4 @@
+// A page in a room that only its user may enter.
 import { SharedPage } from '@/components/shared-page.tsx'
 import { getLogin } from '@/lib/auth.ts'
 

@@ -1,3 +1,4 @@
+// The routes with which better-auth signs users up, in and out.
 import { toNextJsHandler } from 'better-auth/next-js'
 import { auth } from '@/lib/auth.ts'
 
