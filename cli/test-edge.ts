@@ -13,7 +13,7 @@ export type { LaunchOptions as EdgeOptions }
 /** A running edge for tests, as returned by `startEdge()`. */
 export interface TestEdge extends Controls, AsyncDisposable {
   /**
-   * The URL for `connect()`, in Node or in a browser. Each read returns a new URL for the same
+   * The URL for `createClient()`, in Node or in a browser. Each read returns a new URL for the same
    * edge, so read it once per client. `setOnline` uses these URLs to tell clients apart. In the
    * production-like mode, each URL also has its own IP address.
    */
@@ -23,7 +23,7 @@ export interface TestEdge extends Controls, AsyncDisposable {
    * `request.cf`, such as `country` or `asn`.
    *
    * @example
-   * const visitor = await connect(edge.urlFrom('203.0.113.7', { country: 'NZ' }))
+   * const visitor = createClient({ edge: edge.urlFrom('203.0.113.7', { country: 'NZ' }) })
    */
   urlFrom(address: string, cf?: Readonly<Record<string, unknown>>): string
   /**
@@ -52,8 +52,8 @@ export interface TestEdge extends Controls, AsyncDisposable {
  *
  * @example
  * await using edge = await startEdge({ cloud: true })
- * await using waypost = await connect(edge.url)
- * await waypost.join('lobby')
+ * await using waypost = createClient({ edge: edge.url })
+ * await waypost.room('lobby').ready
  * console.log((await edge.meters()).objectRequests)
  */
 export async function startEdge(options: LaunchOptions = {}): Promise<TestEdge> {

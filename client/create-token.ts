@@ -15,7 +15,7 @@ export type { Access }
 
 const DEFAULT_LIFETIME_MS = 3_600_000
 
-// protocol/core/base has the same helpers, but the package bundles them with `connect()`
+// protocol/core/base has the same helpers, but the package bundles them with `createClient()`
 // (scripts/client-bundle.ts), which a server would then have to load.
 const utf8 = (text: string) => new TextEncoder().encode(text)
 const base64url = (bytes: Uint8Array) =>
@@ -25,7 +25,7 @@ const base64url = (bytes: Uint8Array) =>
     .replaceAll('=', '')
 
 /**
- * Returns a JWT (HS256) for `connect(edge, { token })`, if you do not use `backend.authorize()`.
+ * Returns a JWT (HS256) for `createClient({ token })`, if you do not use `backend.authorize()`.
  * `secret` is the edge's TOKEN_SECRET, which must never reach a browser.
  *
  * @example
@@ -73,7 +73,7 @@ export async function createToken(secret: string, access: Access & DeclaredLogin
 }
 
 /**
- * Returns a user's secret for `connect(edge, { identity: { name, secret } })`. The result is the
+ * Returns a user's secret for `createClient({ identity: { name, secret } })`. The result is the
  * same on every call, so there is nothing to store. Send it only to that user, with
  * `Cache-Control: no-store`.
  *

@@ -73,7 +73,7 @@ const openIdentities = async () => (await loadIdentities()).identitiesIn()
 
 /**
  * The persistent identities on this device. An identity is created the first time its name is
- * passed to `connect()`.
+ * passed to `createClient()`.
  *
  * @example
  * const names = (await identities.list()).map(({ name }) => name)

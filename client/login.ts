@@ -1,4 +1,4 @@
-// Implements `connect()` with the option `auth`. It asks the application's login handler who is
+// Implements `createClient()` with the option `auth`. It asks the application's login handler who is
 // logged in, and opens that user's *identity* (their keys) on this device. If the handler cannot be
 // reached, it opens the identity of the device's last user.
 //
@@ -7,7 +7,7 @@
 // one yet. With the option `replace: { identity: true }`, the user gets a new identity.
 //
 // A device that does not have the identity yet derives it from a *secret*. The server issues that,
-// unless the page that calls `connect()` passes a function for it in the option `secret`.
+// unless the page that calls `createClient()` passes a function for it in the option `secret`.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'

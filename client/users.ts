@@ -27,7 +27,7 @@ export {
 
 /**
  * Replaces the user's identity with a new one, moves the user's documents to it, and makes the old
- * keys worthless. The client then closes, and the next `connect()` has the new identity. If the
+ * keys worthless. The client then closes, and the next one has the new identity. If the
  * call fails, repeat it.
  *
  * With `auth`, the user must have logged in during the last ten minutes, and all other logins end.

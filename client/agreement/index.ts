@@ -152,7 +152,7 @@ export async function verifyDecision<Value = unknown>(
   } as VerifiedDecision<Value>
 }
 
-/** Only the client has a `join` method. Anything else must be a room. */
+/** Only the client has a `room` method. Anything else must be a room. */
 function isClient(target: AnyRoom | Waypost): target is Waypost {
   return typeof (target as Waypost | undefined)?.room === 'function'
 }

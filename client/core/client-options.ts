@@ -1,4 +1,4 @@
-// Checks the platform and the arguments of `connect()`.
+// Checks the platform and the arguments of `createClient()`.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'

@@ -21,7 +21,7 @@ import type { Storage } from './identity/storage.ts'
 export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
 const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))
 
-/** What follows from the application's call of `connect()`. */
+/** What follows from the application's call of `createClient()`. */
 export interface ClientSettings {
   readonly network: string
   /**
@@ -40,7 +40,7 @@ export interface ClientSettings {
   connectAgain?(overrides: { [name in keyof ClientOptions]?: unknown }): Promise<ReadyWaypost>
 }
 
-/** The option `replace` of `connect()`. */
+/** The option `replace` of `createClient()`. */
 export interface ReplaceOption {
   /** Asks the edge to let this identity take the place of the user's former one. */
   readonly identity?: boolean

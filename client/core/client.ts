@@ -174,7 +174,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Takes away a member's rights if its key is not that of the user whom the edge has named. */
   verifyMember(room: RoomConnection, member: KnownMember): void {
-    // `connect()` downloads the code for this only if the client may have a user itself. But an
+    // A client downloads the code for this at its start only if it may have a user itself. But an
     // edge with an `authorize` hook can name users to any client.
     if (member.access?.userId !== undefined) {
       this.#startVerifying().catch(this.parts.failures.reporter('loading the checks of users'))
@@ -334,7 +334,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /**
    * If `release` is told that the edge has refused the identity, it marks that as outdated. The
-   * next `connect()` then derives a new identity, which inherits the stored data.
+   * next client then derives a new identity, which inherits the stored data.
    */
   #releaseIdentity(error: WaypostError | undefined): Promise<void> {
     // A conflict for an identity that already has a user means that another user has signed in.

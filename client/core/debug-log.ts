@@ -1,4 +1,4 @@
-// The log that `connect(edge, { debug })` switches on. It is loaded only then.
+// The log that the client's option `debug` switches on. It is loaded only then.
 //
 // Nothing else in the client knows about the log. It turns the client's state into a set of named
 // facts, and prints those that have changed, after each `status` event and once a second.

@@ -28,7 +28,7 @@ export interface Extensions
  */
 interface UserHooks {
   /**
-   * Settles when the feature has started up. With a persistent identity, `connect()` waits for
+   * Settles when the feature has started up. With a persistent identity, the client's start waits for
    * this, and fails if it rejects.
    */
   readonly ready?: Promise<void>

@@ -1,5 +1,5 @@
 // Decides whether opening a document has to wait for the edge, and turns the edge's refusal into
-// the error of `openDocument()`.
+// the error that closes it.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions } from '../core/index.ts'

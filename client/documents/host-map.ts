@@ -47,7 +47,7 @@ type AnyValues = Record<string, unknown>
  * still takes up a little space.
  *
  * @example
- * const winners = hostMap<Record<string, string>>(await openDocument(room), 'winners', room)
+ * const winners = hostMap<Record<string, string>>(openDocument(room), 'winners', room)
  * winners.on('change', () => console.log(winners.entries()))
  * if (room.host.isSelf) winners.set('round 1', 'ada')
  */

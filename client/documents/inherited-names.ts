@@ -18,7 +18,7 @@ import { parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
 
-/** How long a device's first `openDocument` waits for the inherited names. */
+/** How long a device's first `openPrivateDocument` waits for the inherited names. */
 const NAMES_WAIT_MS = 10_000
 
 /**

@@ -1,8 +1,8 @@
 // The feature `mail` delivers messages to peers that are offline, through mailboxes at the edge.
 // Without it, a message can only take a *link*, the live connection to a peer.
 //
-// The core passes the messages of the client's channels to this router. It is installed before
-// `connect()` resolves, and holds the messages, in order, until the rest of mail has started.
+// The core passes the messages of the client's channels to this router. It is installed when
+// mail is opened, and holds the messages, in order, until the rest of mail has started.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'

@@ -3,7 +3,7 @@
 import type { Transport } from '../../protocol/node/transports.ts'
 import type { ClientOptions, Closable, On, PeerId } from '../core/index.ts'
 
-/** The options of `connect()` in Node, in addition to those that browsers have. */
+/** The options of `createClient()` in Node, in addition to those that browsers have. */
 export interface NodeOptions extends ClientOptions {
   /**
    * The folder for identities and their data. Default: `.waypost/identities` in the user's home

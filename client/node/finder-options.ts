@@ -4,7 +4,7 @@ import { parseAddress } from '../../protocol/node/addresses.ts'
 import { checkOptions } from '../core/index.ts'
 import type { FindPeersOptions, PeerSource } from './api.ts'
 
-/** How the client was set up by `connect`. */
+/** How the client was set up by `createClient`. */
 interface ClientSetup {
   readonly hasToken: boolean
   readonly hasTcp: boolean

@@ -34,7 +34,7 @@ export interface PrivateRoutesOptions extends CallOptions {
 }
 
 /**
- * The handle that `openPrivateRoutes()` returns. Its `state` is `connected` until it closes, so
+ * The handle that `openPrivateRoutes()` returns. Its `state` is `online` until it closes, so
  * check `status().isReady` to find out whether messages can be sent.
  */
 export interface PrivateRoutes extends Handle {

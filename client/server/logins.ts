@@ -15,7 +15,7 @@ import type { Transport } from './transport.ts'
 /** The calls of a `Backend` that concern logins. */
 export interface LoginCalls {
   /**
-   * Answers the requests of `connect(edge, { auth })` with a token, and with the identity secret if
+   * Answers the requests of `createClient({ auth })` with a token, and with the identity secret if
    * the device needs it. The status is 401 if `access` is undefined, or if the login has ended. It
    * is 429 if one login keeps asking more than twice a second.
    *

@@ -191,7 +191,7 @@ export async function listDevices(waypost: Waypost): Promise<Device[]> {
  * fifth device connects. Returns a function that removes the listener.
  *
  * A device that was offline is told when it next connects, so add the listener right after
- * `connect()`.
+ * `createClient()`.
  *
  * @example
  * onDeviceReplaced(waypost, ({ device, by }) => console.log(`${by.name} replaced ${device.name}`))
@@ -256,7 +256,7 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
  * Ends all of the user's logins, including this one. The client closes with `signed-out`, and so do
  * those on the other devices. They keep their data until the user logs in again.
  *
- * You can pass `{ auth }` instead of a client. That works even if `connect()` fails, for example
+ * You can pass `{ auth }` instead of a client. That works even if no client can start, for example
  * because a thief keeps four devices online.
  *
  * @throws {WaypostError} `unsupported` if your login handler gets no `loggedInAt`, or `signed-out`
@@ -299,7 +299,7 @@ export async function vouchFor(waypost: Waypost, peer: string): Promise<string> 
 }
 
 /**
- * Gets this client's pass with a voucher from `vouchFor()`. Call it before the first `join()`. A
+ * Gets this client's pass with a voucher from `vouchFor()`. Call it before you open a room. A
  * closed edge still requires a token.
  *
  * @throws {WaypostError} `not-allowed` if the voucher has expired or was issued for another peer.

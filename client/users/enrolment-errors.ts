@@ -18,7 +18,7 @@ export function mustCloseClient(error: unknown): error is WaypostError {
   return error instanceof WaypostError && FATAL_REASONS.includes(error.reason ?? error.code)
 }
 
-/** True if the first `connect()` on a device must reject, instead of enrolling later. */
+/** True if the first start on a device must fail, instead of enrolling later. */
 export function mustFailConnect(error: WaypostError): boolean {
   return mustCloseClient(error) || hasEdgeCode(error, 'token-stale')
 }

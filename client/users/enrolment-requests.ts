@@ -1,7 +1,7 @@
 // Makes the requests that *enrol* this client in an edge's user directory, which records the
 // device, and which user its identity belongs to. enrolment.ts decides when to make them.
 //
-// `connect({ replace: { identity: true } })` enrols our identity in place of the user's old one.
+// The option `replace: { identity: true }` enrols our identity in place of the user's old one.
 // With `replace: { note }`, it also leaves some bytes at the edge for the user's other devices.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'

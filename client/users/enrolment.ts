@@ -1,11 +1,11 @@
 // *Enrols* this client in the user directory of each of its edges. That records the device, and
 // which user its identity belongs to.
 //
-// The first `connect()` on a device waits for the enrolment, so that a device with the wrong
-// identity fails before the application shows empty documents. Later ones resolve from storage, and
+// The first start on a device waits for the enrolment, so that a device with the wrong
+// identity fails before the application shows empty documents. Later ones rely on storage, and
 // the enrolment is confirmed in the background once the client is online.
 //
-// This file decides when to enrol, and what `connect()` waits for. edge-enrolment.ts retries at one
+// This file decides when to enrol, and what the start waits for. edge-enrolment.ts retries at one
 // edge, and enrolment-requests.ts makes the requests.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -18,8 +18,8 @@ import { type FirstOutcome, waitForAcceptance } from './first-acceptance.ts'
 import type { OwnEntryStore } from './own-entry.ts'
 
 /**
- * How long the first `connect()` waits for the edge. After that it resolves, and a refusal closes
- * the client instead.
+ * How long the first start waits for the edge. After that the client is ready, and a refusal
+ * closes it later.
  */
 const ENROL_WAIT_MS = 10_000
 
@@ -53,7 +53,7 @@ export class Enroller {
   }
 
   /**
-   * `connect()` waits for this method, which in turn waits for an edge only on the device's first
+   * The client's start waits for this method, which in turn waits for an edge only on the device's first
    * connection, or when the identity is being replaced.
    */
   async start(): Promise<void> {
@@ -109,7 +109,7 @@ export class Enroller {
   }
 
   /**
-   * Rejects only with a refusal that must fail `connect()`. After a timeout or any other failure we
+   * Rejects only with a refusal that must fail the start. After a timeout or any other failure we
    * carry on, because the enrolment is retried once the client is online.
    */
   async #waitForFirstAnswer(): Promise<void> {

@@ -1,5 +1,5 @@
 // A client tries to enrol in the user directories of all of its edges at once (enrolment.ts). This
-// file combines those attempts into the one outcome that `connect()` waits for.
+// file combines those attempts into the one outcome that the client's start waits for.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { mustFailConnect } from './enrolment-errors.ts'
@@ -11,7 +11,7 @@ export type FirstOutcome =
 
 /**
  * Waits until one edge has accepted us, so that an application can start while another is down.
- * Rejects at once if an edge first gives a refusal that must fail `connect()`.
+ * Rejects at once if an edge first gives a refusal that must fail the start.
  */
 export function waitForAcceptance(attempts: readonly Promise<void>[]): Promise<FirstOutcome> {
   const outcome = Promise.withResolvers<FirstOutcome>()

@@ -42,7 +42,7 @@ interface Prompt {
  * `aborted` if the user cancels.
  * @example
  * const secret = () => passkeySecret({ create: user.isNew ? { userName: user.email } : undefined })
- * const waypost = await connect('/edge', { token, identity: { name: user.id, secret } })
+ * const waypost = createClient({ edge: '/edge', token, identity: { name: user.id, secret } })
  */
 export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8Array> {
   checkOptions('passkeySecret', options, ['create', 'rpId', 'signal'])

@@ -39,7 +39,7 @@ export function createRecoveryPhrase(): string {
  * `createRecoveryPhrase`.
  * @example
  * const secret = () => recoveryPhraseSecret(prompt('Enter your recovery phrase') ?? '')
- * const waypost = await connect('/edge', { token, identity: { name: user.id, secret } })
+ * const waypost = createClient({ edge: '/edge', token, identity: { name: user.id, secret } })
  */
 export function recoveryPhraseSecret(phrase: string): Uint8Array {
   if (typeof phrase !== 'string') {

@@ -51,7 +51,7 @@ export class Users {
   readonly events = new Listeners<UsersEvents>('users', ['deviceReplaced'])
   /**
    * Resolves once this device's enrolment has started, or at once if the identity is not persistent
-   * and so does not enrol. `connect()` waits for this promise, and fails if it rejects.
+   * and so does not enrol. The client's start waits for this promise, and fails if it rejects.
    */
   readonly ready: Promise<void>
   readonly pins: Pins
@@ -82,7 +82,7 @@ export class Users {
     })
 
     this.ready = host.self.isPersistent ? this.#enroller.start() : Promise.resolve()
-    this.ready.catch(() => {}) // `connect()` reports the error.
+    this.ready.catch(() => {}) // The client's start reports the error.
 
     this.#registerCoreHooks()
   }

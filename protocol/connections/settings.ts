@@ -61,7 +61,7 @@ export const RATES = {
   peerUploadKbps: Number.POSITIVE_INFINITY,
   /**
    * The download limits apply to incoming streams and reliable channel messages. They are sent to
-   * the other peers, who respect them if they have the feature `connections`.
+   * the other peers, who respect them if they have called `enableConnections()`.
    */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,

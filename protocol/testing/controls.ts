@@ -73,7 +73,7 @@ export interface Controls {
    *
    * @example
    * await edge.resetMeters()
-   * await waypost.join('lobby')
+   * await waypost.room('lobby').ready
    * const costOfJoining = await edge.meters()
    */
   resetMeters(): Promise<void>

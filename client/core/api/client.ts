@@ -203,7 +203,7 @@ export interface Status {
    */
   readonly transport: 'websocket' | 'http'
   /**
-   * The type of NAT that this device is behind. The feature `connections` detects it during the
+   * The type of NAT that this device is behind. After `enableConnections()`, the client detects it during the
    * first attempt at a direct connection.
    */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined

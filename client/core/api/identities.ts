@@ -26,7 +26,7 @@ export interface Identities {
    *
    * @example
    * await identities.import('ada', backup, 'correct horse battery staple')
-   * const waypost = await connect('/edge', { identity: 'ada' })
+   * const waypost = createClient({ edge: '/edge', identity: 'ada' })
    */
   import(
     name: string,
@@ -57,7 +57,7 @@ export interface PersistentIdentity {
  * Returns the secret from which an identity is derived: the result of `createIdentitySecret` (or
  * the `Response` that contains it), `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random
  * bytes. It is called only if this device does not have the identity yet, or if the edge has
- * refused the stored one as replaced or conflicting. If it fails, `connect()` rejects and nothing
+ * refused the stored one as replaced or conflicting. If it fails, the client does not start, and nothing
  * is stored.
  */
 export type IdentitySecret = () =>

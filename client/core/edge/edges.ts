@@ -1,4 +1,4 @@
-// Manages a client's edges, one of which is in use at a time. Without the feature `failover`, there
+// Manages a client's edges, one of which is in use at a time. Unless the option `edge` is a list, there
 // is only one.
 //
 // Every socket reports to `addSocket` when it is accepted, and to `recordOutcome` when it fails.
@@ -37,7 +37,7 @@ export interface EdgeEvents {
   accessInDoubt(): void
 }
 
-/** What the feature `failover` adds to a client's edges. host/open-failover.ts implements it. */
+/** What failover adds to a client's edges. host/open-failover.ts implements it. */
 export interface EdgeFailover {
   /** True once it has begun to check the health of the edges. */
   readonly isRunning: boolean
@@ -54,11 +54,11 @@ export interface EdgeFailover {
 export class Edges {
   /** The client's settings and services, which all of its edges share. */
   readonly client: EdgeClient
-  /** The edges that the application passed to `connect()`. */
+  /** The edges that the application passed to `createClient()`. */
   readonly configured: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
-  /** Undefined without the feature `failover`. */
+  /** Undefined unless the option `edge` is a list. */
   failover: EdgeFailover | undefined
   readonly events = new Listeners<EdgeEvents>('edges', [
     'moved',

@@ -37,7 +37,7 @@ export function callLoginHandler(
 
 /**
  * Caches the parsed answer to each request. A response body can be read only once, but both
- * `connect()` and early-storage.ts wait for the answer to the first request.
+ * login.ts and early-storage.ts wait for the answer to the first request.
  */
 const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 

@@ -1,6 +1,6 @@
 // Chooses the *secret* from which a device derives a logged-in user's identity.
 // The application's server issues it in a *grant*, which is its answer to a login request. The page
-// that calls `connect()` can instead pass a function for it in the option `secret`.
+// that calls `createClient()` can instead pass a function for it in the option `secret`.
 
 import type { LoginGrant } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -9,7 +9,7 @@ import { type LoginSession, requireSecret } from './login-session.ts'
 
 interface SecretChoice {
   readonly firstGrant: LoginGrant | undefined
-  /** The option `secret` of `connect()`. */
+  /** The option `secret` of `createClient()`. */
   readonly pageSecret: ClientOptions['secret']
   readonly isReplacing: boolean
 }

@@ -1,5 +1,5 @@
 // The interface through which sockets and requests get a *token*, the application's credential for
-// the user. `Tokens` (tokens.ts) implements it for the option `token` of `connect()`, and
+// the user. `Tokens` (tokens.ts) implements it for the option `token` of `createClient()`, and
 // `LoginTokens` (login-tokens.ts) for the option `auth`.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'

@@ -15,11 +15,11 @@ import { getFeatureName } from './feature-registry.ts'
 import { toFeatureIdentity } from './own-identity.ts'
 
 export interface Account {
-  /** True if the application has passed `token` or `auth` to `connect()`. */
+  /** True if the application has passed `token` or `auth` to `createClient()`. */
   readonly hasToken: boolean
-  /** Set if the application has passed `auth` to `connect()`. */
+  /** Set if the application has passed `auth` to `createClient()`. */
   readonly login: Login | undefined
-  /** Set if the application has passed `replace` to `connect()`. */
+  /** Set if the application has passed `replace` to `createClient()`. */
   readonly replaceOption: ReplaceOption | undefined
   /**
    * Gets a pass, the edge's credential for this client, without proof of work. The voucher comes
@@ -75,7 +75,7 @@ export function getReplacement(host: FeatureHost): IdentityReplacement {
     selfAs: (identity) => toFeatureIdentity(parts, identity, getFeatureName(host)),
     replaceIdentity: parts.lifecycle?.replace,
     connectAs: async (identity, replace) => {
-      // The backend's client is the only one that does not come from `connect()`.
+      // The backend's client is the only one that does not come from `createClient()`.
       if (parts.connectAgain === undefined) {
         throw new WaypostError('unsupported', 'the backend cannot replace its identity')
       }

@@ -1,8 +1,8 @@
-// Opens a feature's storage in a browser while `connect()` is still under way, so that the feature
+// Opens a feature's storage in a browser while the client is still starting, so that the feature
 // can show stored data sooner. Decrypting the storage needs only AES-GCM and HMAC, so this waits
 // neither for the code of features and logins to download nor for the identity's keys.
 //
-// It handles only the plain case of a returning user. Whenever `connect()` would have to create,
+// It handles only the plain case of a returning user. Whenever the client would have to create,
 // derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
@@ -42,7 +42,7 @@ export interface EarlyStorage {
   /** Returns the same for another feature, which this one is built on. */
   storageOf(feature: string): Storage
   /**
-   * Resolves to true if `connect()` is expected to start with this identity. The feature may read
+   * Resolves to true if the client is expected to start with this identity. The feature may read
    * the storage before that, but must show nothing.
    */
   readonly isAllowed: Promise<boolean>
@@ -53,7 +53,7 @@ export interface EarlyStorage {
 
 /**
  * Resolves to undefined if the feature has to wait for the client. That includes a failure of the
- * storage, because `connect()` takes the same steps and reports it.
+ * storage, because the client takes the same steps and reports it.
  */
 export async function openEarlyStorage(
   waypost: Waypost,
@@ -115,7 +115,7 @@ async function decryptStorage(
   const passphrase = undefined
   const secrets = await openSecrets(cryptography, deviceKey, metadata, encryptedSecrets, passphrase)
 
-  // Instead of the secrets, we may get the name of a problem, which `connect()` will report.
+  // Instead of the secrets, we may get the name of a problem, which the client will report.
   if (typeof secrets === 'string') {
     return undefined
   }

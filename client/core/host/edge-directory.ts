@@ -10,7 +10,7 @@ import { createEdgeAccess, type EdgeAccess } from './edge-access.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 export interface EdgeDirectory {
-  /** The edges that the application passed to `connect()`. */
+  /** The edges that the application passed to `createClient()`. */
   readonly configured: readonly EdgeAccess[]
   /** The edges that are working, starting with the one in use. */
   readonly working: readonly EdgeAccess[]

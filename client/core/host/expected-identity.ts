@@ -1,5 +1,5 @@
-// Predicts which stored identity `connect()` is going to open, before it has got that far. This
-// lets early-storage.ts show a returning user's data, but never data that `connect()` would
+// Predicts which stored identity the client is going to open, before it has got that far. This
+// lets early-storage.ts show a returning user's data, but never data that the client would
 // withhold.
 //
 // With the option `auth`, a page has at once asked the application's server who is logged in.
@@ -50,7 +50,7 @@ export function predictNetwork({ options, loginRequest }: PendingClient): string
 }
 
 /**
- * Resolves to true if `connect()` is going to accept the stored identity. The edge must not have
+ * Resolves to true if the client is going to accept the stored identity. The edge must not have
  * refused its key, and its user must still have access on this device.
  */
 export async function willStartAs(

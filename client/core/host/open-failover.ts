@@ -14,7 +14,7 @@ import type { EdgeFailover, Edges } from '../edge/edges.ts'
 import { type Failover, openFailover } from '../edge/failover.ts'
 import type { SocketOutcome } from '../edge/socket-error.ts'
 
-/** `connect()` calls this before it creates a client with this feature. */
+/** Is called before a client with a list of edges is created. */
 export function checkEdges(urls: readonly URL[]): void {
   const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
   if (urls.length > EDGES_MAX || hasDuplicates) {
@@ -22,7 +22,7 @@ export function checkEdges(urls: readonly URL[]): void {
   }
 }
 
-/** `connect()` calls this once it has created the client. */
+/** Is called once the client has been created. */
 export function open(waypost: Waypost): void {
   enableFailover(getClient(waypost).parts.edges)
 }

@@ -12,7 +12,7 @@ import { notFoundError, readIdentity } from './stored-identity.ts'
 
 /**
  * Manages the persistent identities in a folder, as `identities` does for the default one. Use it
- * if you pass `directory` to `connect()`.
+ * if you pass `directory` to `createClient()`.
  *
  * @example
  * const backup = await identitiesIn('./data').export('printer', 'correct horse battery staple')

@@ -1,9 +1,9 @@
-// Opens a persistent identity for `connect()`. The device has one *database* for each identity. To
+// Opens a persistent identity for a client. The device has one *database* for each identity. To
 // *unlock* the identity is to decrypt its `secrets` (its root and its storage key). That yields a
 // `storage`, the decrypted view of the database. Closing the storage closes the database.
 //
 // The *root* is the seed of the identity's key. A key that the edge has refused is marked as
-// *outdated*, so that the next `connect()` asks the application's `secret()` for a new root.
+// *outdated*, so that the next client asks the application's `secret()` for a new root.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'

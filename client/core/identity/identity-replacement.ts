@@ -37,7 +37,7 @@ import {
 /** The tab that holds this lock may call the application's `secret()`, and change the root. */
 export const SECRET_LOCK = 'secret'
 
-/** A new identity that is open, but not stored yet. `connect()` accepts it in place of a name. */
+/** A new identity that is open, but not stored yet. A client accepts it in place of a name. */
 export interface Successor extends OpenIdentity {
   readonly isSuccessor: true
 }
@@ -105,7 +105,7 @@ export function replaceIdentity<Result>(
 }
 
 /**
- * Switches to a root that no edge has accepted yet, as `connect()` does after the edge has refused
+ * Switches to a root that no edge has accepted yet, as a new client does after the edge has refused
  * the stored key. The application may have supplied a wrong secret, and its next answer may bring
  * the old key back, so that key's data is kept.
  */

@@ -8,7 +8,7 @@ export function memoryStorage(): Storage {
   const locks = new Map<string, Promise<void>>()
 
   // Keys sort with numbers in numeric order, so that 'log/9' precedes 'log/10'. The collator is
-  // created on first use, because the first one of a page would delay `connect()` by over 10 ms.
+  // created on first use, because the first one of a page would delay the client by over 10 ms.
   let collator: Intl.Collator | undefined
   const compareKeys = (one: string, other: string) => {
     collator ??= new Intl.Collator('en', { numeric: true })

@@ -51,7 +51,7 @@ export interface IdentityLifecycle {
    *
    * 1. Derives the new identity from the secret that `getSecret` returns.
    * 2. Calls `handOver`, which moves the user's documents to the new identity. To do so, it can
-   *    pass its argument to `connect()` as the option `identity`.
+   *    pass its argument to a second client as the option `identity`.
    * 3. Stores the new identity in place of this one.
    *
    * `abandonedSecrets` are from replacements that other devices began and never finished. They let

@@ -12,7 +12,7 @@ import type { Changes, Storage } from './storage.ts'
 const FORMER_PREFIX = 'identity/former/'
 /** The root that an unfinished replacement was moving documents to. */
 export const ATTEMPTED_PREFIX = 'identity/attempted/'
-/** Marks a key that the edge has refused. `connect()` then calls `secret()` to derive another. */
+/** Marks a key that the edge has refused. The next client calls `secret()` to derive another. */
 const OUTDATED_PREFIX = 'identity/outdated/'
 /** Marks the key that the identity was created with, once another has replaced it. */
 const FIRST_PREFIX = 'identity/first/'

@@ -166,7 +166,7 @@ export interface Game<
    *
    * @example
    * const game = await joinGame(room, { initial: () => ({ total: 0 }), moves: {} })
-   * const lobby = await openDocument(waypost, { room: 'lobby' })
+   * const lobby = openDocument(waypost.room('lobby'))
    * game.setPublish({ document: lobby, name: 'totals', select: (state) => state.total })
    */
   setPublish(publish: GamePublishOptions<State>): void

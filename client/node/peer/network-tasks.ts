@@ -67,7 +67,7 @@ export function hopTask(
 
 /**
  * Stays in a room where other peers can download our content, and publishes its name in the DHT.
- * We enter it with `meet` instead of `join`, so those peers cannot reach our channels through it.
+ * We enter it with `meet` instead of `room`, so those peers cannot reach our channels through it.
  */
 export function downloadRoomTask(waypost: ReadyWaypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`

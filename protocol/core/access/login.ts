@@ -1,5 +1,5 @@
 // The messages with which a page logs in at the application's own server. The page sends them from
-// `connect(edge, { auth })`, and the server answers them in `backend.authorize()`.
+// `createClient({ auth })`, and the server answers them in `backend.authorize()`.
 //
 // The page posts a `LoginRequest` as JSON. The response is a `LoginGrant`, status 204 after signing
 // out, or an error status with a `LoginRefusal`.

@@ -92,9 +92,9 @@ export type ErrorReason =
  *
  * @example
  * try {
- *   await waypost.join('lobby')
+ *   await waypost.room('lobby').ready
  * } catch (error) {
- *   if (hasErrorCode(error, 'room-full')) await waypost.join('lobby-2')
+ *   if (hasErrorCode(error, 'room-full')) waypost.room('lobby-2')
  *   else throw error
  * }
  */

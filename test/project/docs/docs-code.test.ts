@@ -34,7 +34,8 @@ declare global {
   const peerId: string, bobId: string, cid: string, address: string, backup: string, voucher: string
   const channel: Channel, chat: RoomChannel<string>, dm: Channel<string>
   const file: File, photo: File, destination: WritableStream, entries: string[]
-  const notes: import('waypost/documents').SharedDocument
+  const notes: import('waypost/documents').PrivateDocument
+  const call: import('waypost/calls').RoomCall
   const news: import('waypost/topics').Topic<string>
   const dht: import('waypost/dht').Dht
   const routes: import('waypost/experimental/private').PrivateRoutes

@@ -4,13 +4,14 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type * as Api from '../../../client/index.ts'
+import type * as Mail from '../../../client/mail.ts'
 import { goesOffline, TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { pageScript } from '../../support/page-script.ts'
 import { expectStatedOutput, SAMPLES } from '../../support/samples.ts'
 
 declare global {
-  var api: typeof Api
+  var api: typeof Api & typeof Mail
 }
 
 let edge: LocalEdge
@@ -23,10 +24,9 @@ beforeAll(async () => {
     TestBrowser.launch(),
     pageScript(
       'api',
-      `export { connect } from './test/support/connect.ts'
-      export { identities } from './client/index.ts'
+      `export { createClient, identities } from './client/index.ts'
       export { openDht } from './client/dht/index.ts'
-      export { mail } from './client/mail/index.ts'`,
+      export { openMail } from './client/mail/index.ts'`,
     ),
   ])
 })
@@ -40,7 +40,7 @@ afterAll(async () => {
 function adapt(code: string): string {
   return code
     .replace(/^import (\{.*\}) from 'waypost[\w/]*'$/gm, 'const $1 = api')
-    .replace(/connect\('[^']*'/, `connect('${edge.url}'`)
+    .replace("edge: '/edge'", `edge: '${edge.url}'`)
 }
 
 async function openPage(): Promise<Page> {
@@ -73,7 +73,7 @@ async function runToEnd(code: string): Promise<string[]> {
 }
 
 /** Declares the `room` that a guide has introduced before its sample. */
-const joining = (name: string) => `const room = await api.connect('/edge').join('${name}')\n`
+const joining = (name: string) => `const room = api.createClient({ edge: '/edge' }).room('${name}')\n`
 
 it.each(['peerjs', 'trystero', 'partykit'] as const)(
   'the migration guide for %s connects two pages',
@@ -116,7 +116,9 @@ it("the identities guide's example restores an identity", async () => {
 it("the mail guide's example reaches an offline peer, even from a page that was offline itself", async () => {
   const [alice, bob] = [await openPage(), await openPage()]
   const id = await bob.evaluate(async (url) => {
-    const waypost = await api.connect(url, { identity: 'bob' })
+    const waypost = api.createClient({ edge: url, identity: 'bob' })
+    api.openMail(waypost)
+
     const isOpen = () =>
       (waypost.status().report as { mail?: { state: string } }).mail?.state === 'open'
     while (!isOpen()) {

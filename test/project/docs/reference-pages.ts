@@ -21,17 +21,17 @@ const guide = (name: string) => `[The guide](../guides/${name}.md) shows how to 
  */
 export const PAGES: Readonly<Record<string, { intro: string; first: string }>> = {
   waypost: {
-    intro: 'The core API: clients, rooms, channels, files, media and identities.',
+    intro: 'The core API: clients, rooms, channels, files and identities.',
     first:
-      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions identities Identities WaypostError',
+      'createClient Waypost Room RoomEvents Handle Peer RoomChannel Channel ChannelEvents ClientOptions identities Identities WaypostError',
   },
   'waypost/react': {
-    intro: `React hooks for the client and its features. They need no provider. ${guide('react')}`,
-    first: 'useWaypost useRoom usePeers usePresence useChannel useListener',
+    intro: `React hooks for the client and its features.  ${guide('react')}`,
+    first: 'WaypostProvider useWaypost useRoom usePeers usePresence useChannel useListener',
   },
   'waypost/documents': {
     intro: `End-to-end encrypted Yjs documents that also work offline. ${guide('documents')}`,
-    first: 'openDocument SharedDocument DocumentMembers',
+    first: 'openDocument openPrivateDocument SharedDocument RoomDocument PrivateDocument DocumentMembers',
   },
   'waypost/users': {
     intro: `Users, their devices, and the secrets from which identities are derived. ${guide('recovery')}`,
@@ -43,7 +43,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   },
   'waypost/mail': {
     intro: `Messages to peers that are offline, and push notifications about them. ${guide('mail')}`,
-    first: 'mail enablePush',
+    first: 'openMail enablePush',
   },
   'waypost/dht': {
     intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
@@ -55,7 +55,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   },
   'waypost/calls': {
     intro: `Audio and video in rooms. ${guide('calls')}`,
-    first: 'calls',
+    first: 'openCall RoomCall CallEvents',
   },
   'waypost/server': {
     intro: `Lets your own server log users in, send messages and edit documents. ${guide('server')}`,
@@ -80,7 +80,7 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
   },
   'waypost/node': {
     intro: `The client for Node, with direct links over TCP and WebRTC, and peer discovery. ${guide('node')}`,
-    first: 'connect findPeers',
+    first: 'createClient findPeers',
   },
   'waypost/experimental/peer': {
     intro: `A Node peer that keeps topics, documents and content available. ${guide('always-on')}`,
@@ -88,7 +88,7 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
   },
   'waypost/experimental/network': {
     intro: `Tunes bandwidth and direct links, and how peers find and admit each other. ${guide('bandwidth')}`,
-    first: 'configure ConnectionSettings hold HeldLink rankEdges',
+    first: 'enableConnections configure ConnectionSettings hold HeldLink rankEdges',
   },
   'waypost/experimental/agreement': {
     intro: `Final group decisions, with proofs that verify offline. ${guide('agreement')}`,

@@ -103,7 +103,7 @@ export type MembershipEffect<Message> =
   | { readonly kind: 'leave'; readonly member: ConnectionId }
   /** The last effect for the member. */
   | { readonly kind: 'forgotten'; readonly member: ConnectionId }
-  /** `join()` may resolve. */
+  /** The room is ready. */
   | { readonly kind: 'ready' }
   /** Send our presence over the member's link. A `message` is reliable, and a `datagram` is not. */
   | {

@@ -1,10 +1,10 @@
-// Decides when a room's `join()` resolves: once we have the presence of the members that were there
+// Decides when a room is ready: once we have the presence of the members that were there
 // before us, or when they have been silent for too long.
 
 import { NEVER } from '../../base/units.ts'
 
 /**
- * `join()` stops waiting when none of those members has answered for this long. Presence can be
+ * The room stops waiting when none of those members has answered for this long. Presence can be
  * encrypted with the room's key, so this leaves time to ask two members in turn for that key.
  */
 export const JOIN_PATIENCE_MS = 1_400

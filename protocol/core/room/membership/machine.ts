@@ -101,7 +101,7 @@ export class MembershipMachine<Message>
   /** When each member that has `left` is forgotten. */
   readonly #forgetAtMs = new Map<TrackedMember, number>()
   /**
-   * Delays the application's call to `join()` until we have the presence of the members that were
+   * Delays the room's `ready` until we have the presence of the members that were
    * there before us. It starts when we first enter the room.
    */
   readonly #joinWait = new JoinWait<TrackedMember>()
@@ -127,7 +127,7 @@ export class MembershipMachine<Message>
     return member !== undefined && member.departure === undefined
   }
 
-  /** True if `join()` is waiting for the member's presence. */
+  /** True if `ready` is waiting for the member's presence. */
   isAwaited(id: string): boolean {
     const member = this.#members.get(id)
     return member !== undefined && this.#joinWait.has(member)
@@ -450,7 +450,7 @@ export class MembershipMachine<Message>
   // ---- the members' presence --------------------------------------------------------------------
 
   #receivePresence(member: TrackedMember, { version, presence, source }: ReceivedPresence): void {
-    // In a small room, presence from the roster can be out of date. `join()` therefore keeps
+    // In a small room, presence from the roster can be out of date. `ready` therefore keeps
     // waiting for the presence from the member's link, unless the member cannot be reached.
     const isFreshestAvailable = source === 'link' || this.#isLarge || !member.isReachable
     if (isFreshestAvailable) {
