@@ -44,8 +44,8 @@ function findSecret(edge: URL, name: string): string | undefined {
 export const findAdminToken = (edge: URL) => findSecret(edge, 'ADMIN_TOKEN')
 
 /**
- * Returns the `token` option for `createClient()`. It uses the token in WAYPOST_TOKEN, or else signs
- * tokens with TOKEN_SECRET if it is known.
+ * Returns the `token` option for `createClient()`. It uses the token in WAYPOST_TOKEN, or else
+ * signs tokens with TOKEN_SECRET if it is known.
  */
 export function tokenOption(edge: URL, network: string): { token?(): Promise<string> } {
   const token = process.env.WAYPOST_TOKEN

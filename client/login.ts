@@ -1,6 +1,6 @@
-// Implements `createClient()` with the option `auth`. It asks the application's login handler who is
-// logged in, and opens that user's *identity* (their keys) on this device. If the handler cannot be
-// reached, it opens the identity of the device's last user.
+// Implements `createClient()` with the option `auth`. It asks the application's login handler who
+// is logged in, and opens that user's *identity* (their keys) on this device. If the handler cannot
+// be reached, it opens the identity of the device's last user.
 //
 // The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
 // the user's id and network, a token for the edge, and the id of the user's identity if there is

@@ -28,8 +28,8 @@ export interface Extensions
  */
 interface UserHooks {
   /**
-   * Settles when the feature has started up. With a persistent identity, the client's start waits for
-   * this, and fails if it rejects.
+   * Settles when the feature has started up. With a persistent identity, the client's start waits
+   * for this, and fails if it rejects.
    */
   readonly ready?: Promise<void>
   /**

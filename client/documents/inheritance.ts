@@ -36,8 +36,8 @@ export async function inherit(documents: OpenDocuments, catalogue: Replica): Pro
 
 /**
  * A document's id is normally derived from the identity and its name, but an inherited one keeps
- * its old id. This mark makes `openPrivateDocument()` look names up in the catalogue, even on a device
- * that has never had a predecessor's keys.
+ * its old id. This mark makes `openPrivateDocument()` look names up in the catalogue, even on a
+ * device that has never had a predecessor's keys.
  */
 async function enableNameLookup({ storage, self }: FeatureHost): Promise<void> {
   const markKey = SUCCESSOR_MARKS.isSuccessor + self.id

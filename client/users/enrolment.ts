@@ -53,8 +53,8 @@ export class Enroller {
   }
 
   /**
-   * The client's start waits for this method, which in turn waits for an edge only on the device's first
-   * connection, or when the identity is being replaced.
+   * The client's start waits for this method, which in turn waits for an edge only on the device's
+   * first connection, or when the identity is being replaced.
    */
   async start(): Promise<void> {
     const { replaceOption, hasToken } = getAccount(this.#host)

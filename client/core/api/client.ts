@@ -32,12 +32,14 @@ export interface Waypost<Ready extends ReadyWaypost = ReadyWaypost> extends Omit
   readonly id: PeerId | undefined
   /**
    * The user for whom a closed edge has enrolled this client's persistent identity. It is stored
-   * with the identity, so it is also known offline. With `auth`, it is set once the client is ready.
-   * Otherwise it is undefined for an ephemeral identity, on an open edge, and until the edge has
-   * been reached once.
+   * with the identity, so it is also known offline. With `auth`, it is set once the client is
+   * ready. Otherwise it is undefined for an ephemeral identity, on an open edge, and until the edge
+   * has been reached once.
    */
   readonly userId: string | undefined
-  /** With `auth`, the claims that your login handler last gave the user, once the client is ready. */
+  /**
+   * With `auth`, the claims that your login handler last gave the user, once the client is ready.
+   */
   readonly claims?: LoginClaims['claims'] | undefined
   /**
    * Distinguishes this client from the identity's other tabs and devices. Other peers see it as
@@ -203,8 +205,8 @@ export interface Status {
    */
   readonly transport: 'websocket' | 'http'
   /**
-   * The type of NAT that this device is behind. After `enableConnections()`, the client detects it during the
-   * first attempt at a direct connection.
+   * The type of NAT that this device is behind. After `enableConnections()`, the client detects it
+   * during the first attempt at a direct connection.
    */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
   /**

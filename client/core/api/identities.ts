@@ -57,8 +57,8 @@ export interface PersistentIdentity {
  * Returns the secret from which an identity is derived: the result of `createIdentitySecret` (or
  * the `Response` that contains it), `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random
  * bytes. It is called only if this device does not have the identity yet, or if the edge has
- * refused the stored one as replaced or conflicting. If it fails, the client does not start, and nothing
- * is stored.
+ * refused the stored one as replaced or conflicting. If it fails, the client does not start, and
+ * nothing is stored.
  */
 export type IdentitySecret = () =>
   | string

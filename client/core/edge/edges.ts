@@ -1,5 +1,5 @@
-// Manages a client's edges, one of which is in use at a time. Unless the option `edge` is a list, there
-// is only one.
+// Manages a client's edges, one of which is in use at a time. Unless the option `edge` is a list,
+// there is only one.
 //
 // Every socket reports to `addSocket` when it is accepted, and to `recordOutcome` when it fails.
 // This class then finds out the cause (diagnosis.ts) and informs failover, which may switch to

@@ -2,8 +2,8 @@
 // by its index in this list, so an entry never moves. It can only be replaced by another edge.
 //
 // An edge is in the list for one of three reasons. It is *configured* if the application has passed
-// it to `createClient()`, *advertised* if a configured edge has named it, and *recommended* if a peer
-// has. The machine treats the last two alike, and calls them *discovered*.
+// it to `createClient()`, *advertised* if a configured edge has named it, and *recommended* if a
+// peer has. The machine treats the last two alike, and calls them *discovered*.
 
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import {

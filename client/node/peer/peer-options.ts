@@ -1,4 +1,5 @@
-// Validates the options of `startPeer` (peer.ts), and picks out those that it passes to `createClient`.
+// Validates the options of `startPeer` (peer.ts), and picks out those that it passes to
+// `createClient`.
 
 import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -7,7 +8,10 @@ import { checkChoice } from '../../core/index.ts'
 import type { KeepRequest, PeerOptions } from './api.ts'
 import { parseKeepRequest } from './keep-request.ts'
 
-/** `createClient` refuses options that it does not know, so we take out the peer's duties and limits. */
+/**
+ * `createClient` refuses options that it does not know, so we take out the peer's duties and
+ * limits.
+ */
 export function withoutPeerOptions(options: PeerOptions) {
   const { rooms, topics, documents, content, hop, relay, ...withoutDuties } = options
   const { uploadKbps, downloadKbps, diskMb, password, admins, log, ...forConnect } = withoutDuties

@@ -16,8 +16,8 @@ export interface Claims {}
 
 /**
  * What each peer shows to the others. Declare its fields once, and they are known wherever a
- * presence appears. `waypost.room()` then needs an initial value for each required field. A room of another
- * kind can have its own type, as in `waypost.room<Player>('game', { presence })`.
+ * presence appears. `waypost.room()` then needs an initial value for each required field. A room of
+ * another kind can have its own type, as in `waypost.room<Player>('game', { presence })`.
  *
  * In `peer.presence` every field is optional, because a peer may show no presence. Types do not
  * check what arrives, so a dishonest peer can send anything.
@@ -79,8 +79,8 @@ export type DeclaredClaims = keyof Claims extends never ? Fields : Claims
 export type DeclaredPresence = keyof Presence extends never ? Fields : Presence
 
 /**
- * The `presence` option of `waypost.room()`. If you have declared a `Presence`, the option is checked
- * against the room's presence type. Otherwise that type is inferred from the option.
+ * The `presence` option of `waypost.room()`. If you have declared a `Presence`, the option is
+ * checked against the room's presence type. Otherwise that type is inferred from the option.
  */
 export type InitialPresence<Value> = keyof Presence extends never ? Value : NotInferred<Value>
 
