@@ -8,10 +8,7 @@ import { checkChoice } from '../../core/index.ts'
 import type { KeepRequest, PeerOptions } from './api.ts'
 import { parseKeepRequest } from './keep-request.ts'
 
-/**
- * `createClient` refuses options that it does not know, so we take out the peer's duties and
- * limits.
- */
+/** A client refuses options that it does not know, so we take out the peer's duties and limits. */
 export function withoutPeerOptions(options: PeerOptions) {
   const { rooms, topics, documents, content, hop, relay, ...withoutDuties } = options
   const { uploadKbps, downloadKbps, diskMb, password, admins, log, ...forConnect } = withoutDuties

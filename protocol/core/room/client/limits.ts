@@ -5,8 +5,5 @@
  * fail slowly, followed by a successful one.
  */
 export const JOIN_WITHIN_MS = 30_000
-/**
- * Maximum timeout that `waypost.room` and `createClient` accept. A larger value throws a
- * RangeError.
- */
+/** Maximum `timeoutMs` of a client or a room. A larger value throws a RangeError. */
 export const TIMEOUT_MAX_MS = 600_000

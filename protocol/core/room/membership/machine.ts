@@ -101,8 +101,8 @@ export class MembershipMachine<Message>
   /** When each member that has `left` is forgotten. */
   readonly #forgetAtMs = new Map<TrackedMember, number>()
   /**
-   * Delays the room's `ready` until we have the presence of the members that were
-   * there before us. It starts when we first enter the room.
+   * Delays the room's `ready` until we have the presence of the members that were there before us.
+   * It starts when we first enter the room.
    */
   readonly #joinWait = new JoinWait<TrackedMember>()
   readonly #held = new HeldMessages<Message>()
