@@ -2,18 +2,18 @@
 // one customer attack the other.
 
 import { stripTypeScriptTypes } from 'node:module'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachments } from '../../client/attachments.ts'
 import { openDht } from '../../client/dht.ts'
 import { listDocuments, openDocument, openPrivateDocument } from '../../client/documents/index.ts'
-import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
+import type { ClientOptions, ReadyRoom, ReadyWaypost } from '../../client/index.ts'
 import { type Access, createBackend } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { findUser } from '../../client/users.ts'
-import { codeOf, openClient } from '../support/clients.ts'
+import { closeDiscarding, codeOf, openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
-import type { ConnectOptions } from '../support/connect.ts'
+import { createTestClient } from '../support/connect.ts'
 import { waitOutMidnight } from '../support/midnight.ts'
 import { SAMPLES } from '../support/samples.ts'
 import { withAccess } from '../support/tokens.ts'
@@ -75,13 +75,16 @@ const logIn = (userId: string) => openClient(edge.url, deviceOf(userId))
 /** Runs the guide's page in the user's browser. */
 async function openPage(userId: string) {
   const location = { assign: vi.fn() }
-  const connect = (_: string, options: ConnectOptions) =>
-    openClient(edge.url, { ...options, ...deviceOf(userId) })
+  const createClient = ({ edge: _, ...options }: ClientOptions) => {
+    const waypost = createTestClient(edge.url, { ...options, ...deviceOf(userId) })
+    onTestFinished(() => closeDiscarding(waypost))
+    return waypost
+  }
 
   const page = await runSample<{ waypost: ReadyWaypost; lobby: ReadyRoom }>(
     SAMPLES.customersPage,
-    { connect, location },
-    '{ waypost, lobby }',
+    { createClient, location },
+    '{ waypost, lobby: await lobby.ready }',
   )
   return { ...page, location }
 }

@@ -73,7 +73,8 @@ async function runToEnd(code: string): Promise<string[]> {
 }
 
 /** Declares the `room` that a guide has introduced before its sample. */
-const joining = (name: string) => `const room = api.createClient({ edge: '/edge' }).room('${name}')\n`
+const joining = (name: string) =>
+  `const room = api.createClient({ edge: '/edge' }).room('${name}')\n`
 
 it.each(['peerjs', 'trystero', 'partykit'] as const)(
   'the migration guide for %s connects two pages',

@@ -31,7 +31,8 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   },
   'waypost/documents': {
     intro: `End-to-end encrypted Yjs documents that also work offline. ${guide('documents')}`,
-    first: 'openDocument openPrivateDocument SharedDocument RoomDocument PrivateDocument DocumentMembers',
+    first:
+      'openDocument openPrivateDocument SharedDocument RoomDocument PrivateDocument DocumentMembers',
   },
   'waypost/users': {
     intro: `Users, their devices, and the secrets from which identities are derived. ${guide('recovery')}`,
