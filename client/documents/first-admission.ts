@@ -44,8 +44,8 @@ export async function waitForAdmission(
   // Undeleting is a write, which cannot succeed without a budget.
   const problems = wantsUndelete ? [...FINAL_PROBLEMS, 'quota'] : FINAL_PROBLEMS
 
-  // A caller without a time limit also waits for the end of a temporary refusal. A replaced identity
-  // is refused until the application starts another client, however.
+  // A caller without a time limit also waits for the end of a temporary refusal. A replaced
+  // identity is refused until the application starts another client, however.
   const keepsTrying = () =>
     options?.timeoutMs === Infinity &&
     document.isRefusedForNow &&
