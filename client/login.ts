@@ -1,13 +1,13 @@
-// Implements `connect()` with the option `auth`. It asks the application's login handler who is
-// logged in, and opens that user's *identity* (their keys) on this device. If the handler cannot be
-// reached, it opens the identity of the device's last user.
+// Implements `createClient()` with the option `auth`. It asks the application's login handler who
+// is logged in, and opens that user's *identity* (their keys) on this device. If the handler cannot
+// be reached, it opens the identity of the device's last user.
 //
 // The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
 // the user's id and network, a token for the edge, and the id of the user's identity if there is
 // one yet. With the option `replace: { identity: true }`, the user gets a new identity.
 //
 // A device that does not have the identity yet derives it from a *secret*. The server issues that,
-// unless the page that calls `connect()` passes a function for it in the option `secret`.
+// unless the page that calls `createClient()` passes a function for it in the option `secret`.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
@@ -139,7 +139,7 @@ function conflictError({ hasServerSecret }: LoginSession): WaypostError {
     ? "If your server's IDENTITY_SECRET has changed, put the former one back."
     : 'The secret is not the one that the user had before.'
   return new WaypostError('identity-conflict', 'this user already has another identity', {
-    hint: `${advice} If that one is lost, connect with \`replace: { identity: true }\`.`,
+    hint: `${advice} If that one is lost, pass \`replace: { identity: true }\`.`,
   })
 }
 

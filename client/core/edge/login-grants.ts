@@ -173,7 +173,7 @@ export function signedOutError(cause?: WaypostError): WaypostError {
   return new WaypostError('signed-out', cause?.message ?? 'nobody is logged in', {
     reason,
     ...(cause && { cause }),
-    hint: 'Show your login page, and connect again once the user has logged in.',
+    hint: 'Show your login page, and create a new client once the user has logged in.',
   })
 }
 
@@ -183,7 +183,7 @@ export function loginEndedError(answer: LoginAnswer): WaypostError {
     return signedOutError()
   }
 
-  const hint = 'Connect again.'
+  const hint = 'Create a new client.'
   return signedOutError(
     new WaypostError(
       'identity-conflict',

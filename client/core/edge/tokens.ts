@@ -157,7 +157,7 @@ export class Tokens implements TokenProvider {
       return
     }
 
-    const hint = 'Ask the user to sign in, and then connect again.'
+    const hint = 'Ask the user to sign in, and then open it again.'
     this.loginError =
       cause && new WaypostError('not-allowed', 'the login has ended', { cause, hint })
     this.onChange()

@@ -7,9 +7,9 @@ import { type ErrorCode, type ErrorReason, WaypostError } from './errors.ts'
 export const IDENTITY_ERRORS = {
   'device-removed': {
     code: 'signed-out',
-    hint: 'Call `signOut()` or `identities.forget(name)`, and connect again.',
+    hint: 'Call `signOut()` or `identities.forget(name)`, and create a new client.',
   },
-  'identity-replaced': { code: 'signed-out', hint: 'Connect again, which calls `secret()` again.' },
+  'identity-replaced': { code: 'signed-out', hint: 'Create a new client, which calls `secret()` again.' },
   'identity-taken': {
     code: 'identity-conflict',
     hint: 'Choose another name, or forget the old identity first.',
@@ -35,7 +35,7 @@ export const IDENTITY_ERRORS = {
   },
   'storage-evicted': {
     code: 'storage-failed',
-    hint: 'Tell the user, and connect again. Without a `secret`, import a backup first.',
+    hint: 'Tell the user, and create a new client. Without a `secret`, import a backup first.',
   },
 } as const satisfies Partial<Record<ErrorReason, { code: ErrorCode; hint: string }>>
 
