@@ -70,7 +70,7 @@ export class Jobs {
 
     if (jobName !== undefined && !this.#host.self.isPersistent) {
       throw new TypeError(
-        "map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })",
+        "map: `job` needs a persistent identity to save its results; use createClient({ edge, identity: 'me' })",
       )
     }
 

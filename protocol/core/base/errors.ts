@@ -13,7 +13,7 @@
  */
 export const HINTS = {
   aborted: 'Call again if you still need the result.',
-  closed: 'Connect, join or open it again.',
+  closed: 'Open it again, with a new client if that has closed too.',
   timeout: 'Try again, or allow more time with `timeoutMs`.',
   unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
