@@ -29,7 +29,7 @@ it('sends what was sent before the room was ready, in order and as it was then',
 
     room.on('join', ({ userId }) => joins.push(userId))
     room.on('state', (state) => void (state === 'online' && chat.send({ count: 3 })))
-    room.updatePresence({ name: 'Bob' })
+    room.updatePresence({ mood: 'eager' })
 
     const message = { count: 0 }
     for (const count of numbers(3)) {
@@ -43,7 +43,7 @@ it('sends what was sent before the room was ready, in order and as it was then',
 
   expect([stateAtFirst, room.state, joins]).toEqual(['loading', 'online', ['ada']])
   expect(ada.received).toEqual(numbers(4).map((count) => ({ count })))
-  expect(ada.peer('bob')?.presence).toEqual({ mood: 'early', name: 'Bob' })
+  expect(ada.peer('bob')?.presence).toEqual({ mood: 'eager' })
 })
 
 it('joins a room and a topic that were opened during an outage, once that is over', async () => {
