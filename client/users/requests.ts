@@ -14,7 +14,7 @@ import { type EdgeAccess, type EdgeRequest, responseError } from '../core/index.
 const REFUSALS: RouteErrors = {
   'identity-conflict': {
     code: 'identity-conflict',
-    hint: "Give all of a user's devices the same identity with `identity: { name, secret }`. If the old identity is lost, connect with `replace: { identity: true }`.",
+    hint: "Give all of a user's devices the same identity with `identity: { name, secret }`. If the old identity is lost, pass `replace: { identity: true }`.",
   },
   'identity-foreign': {
     code: 'identity-conflict',

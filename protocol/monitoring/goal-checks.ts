@@ -65,7 +65,7 @@ export const CHECKS: Readonly<Record<string, Check>> = {
   availability: {
     goal: `at least ${percent(GOALS.availability)}`,
     advice:
-      'To stay online during an outage, pass `connect()` a second edge that runs on another account or server.',
+      'To stay online during an outage, give `createClient()` a second edge that runs on another account or server.',
     evaluate: checkAvailability,
   },
   'link latency': {

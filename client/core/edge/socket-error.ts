@@ -29,7 +29,7 @@ export function deviceError(cause: unknown): WaypostError {
 }
 
 export function foreignIdentityError(): WaypostError {
-  const hint = 'Connect again with the identity of the user who is signed in.'
+  const hint = 'Create a new client with the identity of the user who is signed in.'
   return new WaypostError('identity-conflict', 'this identity belongs to another user', { hint })
 }
 
@@ -53,7 +53,7 @@ export function errorForEndReason(
       return new WaypostError('signed-out', 'this identity has been replaced', {
         reason,
         cause,
-        hint: 'Connect again.',
+        hint: 'Create a new client.',
       })
 
     case 'unreachable':

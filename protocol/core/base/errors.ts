@@ -13,7 +13,7 @@
  */
 export const HINTS = {
   aborted: 'Call again if you still need the result.',
-  closed: 'Connect, join or open it again.',
+  closed: 'Open it again, with a new client if that has closed too.',
   timeout: 'Try again, or allow more time with `timeoutMs`.',
   unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
@@ -93,9 +93,9 @@ export type ErrorReason =
  *
  * @example
  * try {
- *   await waypost.join('lobby')
+ *   await waypost.room('lobby').ready
  * } catch (error) {
- *   if (hasErrorCode(error, 'room-full')) await waypost.join('lobby-2')
+ *   if (hasErrorCode(error, 'room-full')) waypost.room('lobby-2')
  *   else throw error
  * }
  */
