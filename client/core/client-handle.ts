@@ -3,8 +3,8 @@
 // the work needs an identity, and so comes later.
 //
 // A start has three steps. The client is *attached* once it has its identity, and the features open
-// then, so that none can miss a message. It is *ready* once a stored identity has also been checked.
-// Only then do rooms join, and the application's calls go ahead.
+// then, so that none can miss a message. It is *ready* once a stored identity has also been
+// checked. Only then do rooms join, and the application's calls go ahead.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -57,7 +57,8 @@ export function getClientHandle(waypost: Waypost, caller: string): ClientHandle 
  * Calls `open` once for this client and feature: when the client starts, or now if it has.
  *
  * @example
- * export const enableGreetings = (waypost: Waypost) => enableFeature(waypost, 'greeter', openGreeter)
+ * export const enableGreetings = (waypost: Waypost) =>
+ *   enableFeature(waypost, 'greeter', openGreeter)
  */
 export function enableFeature(waypost: Waypost, feature: string, open: OpenFeature): void {
   const { features, client, api } = getClientHandle(waypost, feature)

@@ -66,9 +66,9 @@ export interface RoomDocument<Presence extends object = DeclaredPresence> extend
 }
 
 /**
- * A document with a list of members, as returned by `openPrivateDocument()`. It is in no room, so it
- * has `peers` of its own: the clients that have it open. Only members can see their presence. Every
- * presence field is optional, because a peer can open the document without a presence.
+ * A document with a list of members, as returned by `openPrivateDocument()`. It is in no room, so
+ * it has `peers` of its own: the clients that have it open. Only members can see their presence.
+ * Every presence field is optional, because a peer can open the document without a presence.
  */
 export interface PrivateDocument<Presence extends object = DeclaredPresence>
   extends SharedDocument,
@@ -179,9 +179,9 @@ export interface SharedDocument extends Handle {
   close(): Promise<void>
   /**
    * Deletes the document for all members, at the edge and on their devices, and closes its handles
-   * with the error `deleted`. Only admins can do this, so only your server can delete a
-   * room's document. An admin can undo it for a week with `undeleteDocument()`. After that, the edge erases
-   * the content, and the document's name cannot be used again.
+   * with the error `deleted`. Only admins can do this, so only your server can delete a room's
+   * document. An admin can undo it for a week with `undeleteDocument()`. After that, the edge
+   * erases the content, and the document's name cannot be used again.
    *
    * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing,
    * or `timeout` without the edge.

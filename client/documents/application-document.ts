@@ -128,7 +128,9 @@ export class ApplicationDocument {
     return this.#hasUnstoredEdits || isLost ? 'memory' : (this.#preview?.saved ?? 'edge')
   }
 
-  /** True if an editor may be attached, whose edits must still be saved after syncing has stopped. */
+  /**
+   * True if an editor may be attached, whose edits must still be saved after syncing has stopped.
+   */
   get isInUse(): boolean {
     return this.#resource.isReady || this.saved !== 'edge'
   }

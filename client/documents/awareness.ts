@@ -2,7 +2,8 @@
 //
 // An editor's state can be far larger than a room's presence, and refers to the document's content.
 // So it travels as one field of the document's encrypted presence (presence.ts), and needs no
-// messages or access rules of its own. It is JSON text, because y-protocols copies a state that way.
+// messages or access rules of its own. It is JSON text, because y-protocols copies a state that
+// way.
 
 import { Awareness } from 'y-protocols/awareness'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -25,8 +26,8 @@ type Change = 'added' | 'updated' | 'removed'
 const adapterFor = oncePer((document: SharedDocument) => new AwarenessAdapter(document))
 
 /**
- * Returns the Yjs `Awareness` that an editor's binding needs for its cursors. It reaches everyone who
- * has the document open, and each state may have up to 60 KiB.
+ * Returns the Yjs `Awareness` that an editor's binding needs for its cursors. It reaches everyone
+ * who has the document open, and each state may have up to 60 KiB.
  *
  * @example
  * const awareness = getAwareness(notes)

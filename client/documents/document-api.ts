@@ -2,9 +2,9 @@
 // own, and all handles on a document share one `ApplicationDocument`.
 //
 // The application can edit the Y.Doc at once, but calls that need the network wait for the
-// *engine*. That consists of `document`, which keeps the Y.Doc in sync, and `registry`, which tracks
-// all open documents. A handle's *lifetime* holds its listeners, and gives it its `state`, `error`,
-// `signal` and `on`.
+// *engine*. That consists of `document`, which keeps the Y.Doc in sync, and `registry`, which
+// tracks all open documents. A handle's *lifetime* holds its listeners, and gives it its `state`,
+// `error`, `signal` and `on`.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'

@@ -2,8 +2,8 @@
 // application has passed to `openDocument()`.
 //
 // The result also has the document's *origin*: how the user has found it. That is recorded in the
-// user's list of documents. If a room has a password, its document's keys come from a *seed*, which is
-// the secret that we derive from that password.
+// user's list of documents. If a room has a password, its document's keys come from a *seed*, which
+// is the secret that we derive from that password.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
@@ -25,7 +25,8 @@ export async function findAccess(
   await documents.erasures.finished()
 
   if (url !== undefined) {
-    // `invitedTo` is the name that the URL's author has given the document, or empty if it has none.
+    // `invitedTo` is the name that the URL's author has given the document, or empty if it has
+    // none.
     return { access: await deriveMemberAccess(host, url), origin: { invitedTo: url.name ?? '' } }
   }
 

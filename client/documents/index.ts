@@ -2,7 +2,8 @@
 //
 // A page should show its stored documents before the client has started. This file's static imports
 // are enough for that, and the rest (calls.ts) loads on demand. `waitWithin` counts the wait for
-// that code and for the client against a call's timeout, and returns the options with the time left.
+// that code and for the client against a call's timeout, and returns the options with the time
+// left.
 
 import {
   type CallOptions,
@@ -262,8 +263,8 @@ export async function undeleteDocument(
  * Opens the mail channel of this name with a history, which a private document keeps the same on
  * all of the user's devices.
  *
- * Call `openMail()` first. The history has no forward secrecy: whoever gets the user's keys can read all of it. It grows
- * until you delete messages.
+ * Call `openMail()` first. The history has no forward secrecy: whoever gets the user's keys can
+ * read all of it. It grows until you delete messages.
  *
  * @example
  * const history = await openMailHistory<string>(waypost, 'dm')

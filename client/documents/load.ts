@@ -21,8 +21,8 @@ export function waitUntilReady(handle: object, caller: string, signal: AbortSign
 }
 
 /**
- * Loads a call's code, and waits for its client or room, within the call's limits. `remaining` holds
- * the call's options, with the time that this took deducted from `timeoutMs`.
+ * Loads a call's code, and waits for its client or room, within the call's limits. `remaining`
+ * holds the call's options, with the time that this took deducted from `timeoutMs`.
  */
 export async function waitWithin<Result, Options extends CallOptions>(
   what: string,

@@ -10,7 +10,9 @@ import { FOLDERS } from './storage-keys.ts'
 
 type ShortcutStore = Pick<EarlyStorage, 'storage' | 'suite' | 'identityId'>
 
-/** What the application has passed to `openDocument()`: a name, a URL, or a room with its password. */
+/**
+ * What the application has passed to `openDocument()`: a name, a URL, or a room with its password.
+ */
 export interface OpenArguments extends DocumentTarget {
   /**
    * The result of the password's slow derivation. We hash this instead of the password, because

@@ -243,8 +243,8 @@ export class SyncedDocument extends DocumentStatus {
   }
 
   async delete(options?: CallOptions): Promise<void> {
-    // Only an admin may delete, which `changeRoster` enforces. A room's document lists no members who
-    // could be asked, so we throw an error that explains this.
+    // Only an admin may delete, which `changeRoster` enforces. A room's document lists no members
+    // who could be asked, so we throw an error that explains this.
     if (this.role !== 'admin') {
       this.members.requireMemberList('delete')
     }

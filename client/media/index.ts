@@ -46,8 +46,8 @@ const hasWebRtc = () => typeof RTCPeerConnection === 'function'
 const getCalls = oncePer((waypost: Waypost) => new Calls(getFeatureHost(waypost, 'media')))
 
 /**
- * Opens a room's audio and video, and returns its handle at once. It closes with the room. Files and
- * streams yield to a call.
+ * Opens a room's audio and video, and returns its handle at once. It closes with the room. Files
+ * and streams yield to a call.
  *
  * @example
  * const call = openCall(waypost.room('standup'))

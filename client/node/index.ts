@@ -49,7 +49,11 @@ const connectors = new WeakMap<Waypost, NodeConnector>()
  * @example
  * import { createClient } from 'waypost/node'
  *
- * const waypost = createClient({ edge: 'https://edge.example.com', identity: 'printer', port: 4000 })
+ * const waypost = createClient({
+ *   edge: 'https://edge.example.com',
+ *   identity: 'printer',
+ *   port: 4000,
+ * })
  */
 export function createClient(options: NodeOptions): Waypost {
   checkNodeOptions(options)

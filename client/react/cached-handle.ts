@@ -18,8 +18,9 @@ const RESERVATION_MS = 5_000
 const WAKE_UP_MS = 2_000
 
 /**
- * React renders a component that has thrown once more, and may wait 300 ms before it shows the error
- * boundary. Until then it must get the same error, or it would open the handle again in a loop.
+ * React renders a component that has thrown once more, and may wait 300 ms before it shows the
+ * error boundary. Until then it must get the same error, or it would open the handle again in a
+ * loop.
  */
 const REMEMBER_ERROR_MS = 500
 
@@ -37,7 +38,9 @@ export interface HandleRequest<Value extends Opened> {
   readonly isExclusive?: boolean
   /** The client whose `access` event may end a refusal. */
   readonly waypost?: Waypost | undefined
-  /** `signal` aborts when the handle is no longer wanted. `previous` is the one that it replaces. */
+  /**
+   * `signal` aborts when the handle is no longer wanted. `previous` is the one that it replaces.
+   */
   open(
     signal: AbortSignal,
     previous: Value | undefined,

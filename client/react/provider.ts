@@ -53,8 +53,8 @@ export const ClientContext = createContext<Waypost | undefined>(undefined)
 const getSignOut = oncePer((_: Waypost) => Promise.withResolvers<void>())
 
 /**
- * Creates a client for the hooks below it, and closes it when it unmounts. Its props are the options
- * of `createClient()`, and functions among them may be new in each render.
+ * Creates a client for the hooks below it, and closes it when it unmounts. Its props are the
+ * options of `createClient()`, and functions among them may be new in each render.
  *
  * When `userId` changes away from a user, that user's client closes and the children are remounted,
  * so that nothing of theirs is left. On a server, it connects to nothing.
@@ -212,8 +212,9 @@ export function useWaypost(): Waypost {
 
 /**
  * Returns a function that opens again whatever has closed: the client, or else its rooms and
- * documents. If the provider has no `userId`, call it after a login. The hooks do that by themselves
- * when the user logs in in another tab, or gets access again after `not-allowed` or `removed`.
+ * documents. If the provider has no `userId`, call it after a login. The hooks do that by
+ * themselves when the user logs in in another tab, or gets access again after `not-allowed` or
+ * `removed`.
  *
  * @example
  * const { error } = useWaypost()

@@ -33,7 +33,9 @@ export function useChannel<
   name: NameArgument<Name>,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
 ): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, RoomPeer<Presence>>
-/** Returns one of the client's own channels. Pass `openMail(waypost)` to reach offline peers too. */
+/**
+ * Returns one of the client's own channels. Pass `openMail(waypost)` to reach offline peers too.
+ */
 export function useChannel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
   owner: Pick<Waypost, 'channel'>,
   name: NameArgument<Name>,

@@ -33,8 +33,8 @@ type AnyOptions = PrivateDocumentOptions & { readonly suspend?: boolean }
  * closes later, it is still returned, so that an editor can go on showing it.
  *
  * The component re-renders when `state`, `error`, `role` or `saved` changes, but not on every edit.
- * Use `useContent` or an editor to show the content. After edits have been discarded, the hook opens
- * a new copy.
+ * Use `useContent` or an editor to show the content. After edits have been discarded, the hook
+ * opens a new copy.
  *
  * @example
  * const board = useDocument(useRoom('board'))
@@ -46,8 +46,8 @@ export function useDocument<Presence extends object = DeclaredPresence>(
 ): ReadyDocument<RoomDocument<Presence>>
 /**
  * With `suspend: false`, it returns the document while that is still `loading`, and also if it is
- * refused. It returns undefined on a server, while the code for documents downloads, and while there
- * is no room.
+ * refused. It returns undefined on a server, while the code for documents downloads, and while
+ * there is no room.
  */
 export function useDocument<Presence extends object = DeclaredPresence>(
   room: Room<Presence> | undefined,
@@ -60,8 +60,8 @@ export function useDocument(room: Room | undefined, options: AnyOptions = {}): u
 }
 
 /**
- * Like `useDocument`, but opens a private document by its name or URL. The component also re-renders
- * when its members change.
+ * Like `useDocument`, but opens a private document by its name or URL. The component also
+ * re-renders when its members change.
  *
  * @example
  * const notes = usePrivateDocument('notes')

@@ -91,7 +91,9 @@ export function waitUntilReady(handle: object, signal: AbortSignal): Promise<voi
   return whenReady(handle, 'a hook', { timeoutMs: Infinity, signal })
 }
 
-/** Marks the value of react-dom's `browser()`, and the error that `use()` then throws on a server. */
+/**
+ * Marks the value of react-dom's `browser()`, and the error that `use()` then throws on a server.
+ */
 const RECOVERABLE = Symbol.for('react.recoverable')
 
 /** Makes a server render the nearest Suspense fallback, and the browser the content. */

@@ -1,5 +1,5 @@
-// The hooks that show who is in a room or a private document. Each participant has a *presence*: a small
-// object, such as a name and a cursor position, that all others see.
+// The hooks that show who is in a room or a private document. Each participant has a *presence*: a
+// small object, such as a name and a cursor position, that all others see.
 
 import { useCallback, useMemo } from 'react'
 import type { Contact, Peer, PresenceScope, RoomPeer, RoomSelf } from '../index.ts'
@@ -14,8 +14,8 @@ function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, onChange: () => void
 }
 
 /**
- * Returns your own presence in a room or a private document, and a function that merges changes into it.
- * That function does nothing once the room or document has closed.
+ * Returns your own presence in a room or a private document, and a function that merges changes
+ * into it. That function does nothing once the room or document has closed.
  *
  * @example
  * const [presence, updatePresence] = usePresence(room)
@@ -67,8 +67,8 @@ interface ScopeWith<Member> extends Pick<PresenceScope<object>, 'on' | 'self'> {
 const PEER_EVENTS = ['join', 'leave', 'update'] as const
 
 /**
- * Returns everyone else in a room or a private document. With `select`, returns the selected value for each
- * peer, and the component re-renders only when one of these values changes.
+ * Returns everyone else in a room or a private document. With `select`, returns the selected value
+ * for each peer, and the component re-renders only when one of these values changes.
  *
  * @example
  * const names = usePeers(room, (peer) => peer.presence.name)
@@ -92,9 +92,9 @@ function personId({ userId, id }: Contact): string {
 }
 
 /**
- * Returns the other people in a room or a private document, by user id, or by peer id for a guest. Whereas
- * `usePeers` lists every tab, this has one tab of each person, and prefers one that is connected.
- * Your own other tabs are left out.
+ * Returns the other people in a room or a private document, by user id, or by peer id for a guest.
+ * Whereas `usePeers` lists every tab, this has one tab of each person, and prefers one that is
+ * connected. Your own other tabs are left out.
  *
  * @example
  * const people = usePeople(room)

@@ -12,8 +12,8 @@ import { isEqual, useSelected, watchState } from './values.ts'
 const initialPresences = new WeakMap<object, unknown>()
 
 /**
- * Joins a room while the component is mounted, and returns it at once. The component re-renders when
- * the room's `state` or `error` changes. Components that name the same room share it. Changing
+ * Joins a room while the component is mounted, and returns it at once. The component re-renders
+ * when the room's `state` or `error` changes. Components that name the same room share it. Changing
  * `name` or `password` joins another room.
  *
  * @example
@@ -62,8 +62,8 @@ export function useRoom(
 }
 
 /**
- * Returns the room's host, and re-renders when it changes. It is undefined until you have joined. To
- * follow the host's presence, use `usePeers`.
+ * Returns the room's host, and re-renders when it changes. It is undefined until you have joined.
+ * To follow the host's presence, use `usePeers`.
  *
  * @example
  * const host = useHost(room)

@@ -8,7 +8,8 @@ import { useFeatureHandle } from './use-handle.ts'
 
 /**
  * Subscribes to a topic while the component is mounted, and re-renders when its `state`, `error` or
- * `size` changes. It is undefined while the code for topics downloads, and while the name is missing.
+ * `size` changes. It is undefined while the code for topics downloads, and while the name is
+ * missing.
  *
  * @example
  * const [headline, setHeadline] = useState('')

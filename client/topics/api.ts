@@ -12,7 +12,8 @@ import type {
 } from '../core/index.ts'
 
 /**
- * The options of `openTopic()`. Messages that fail the `schema` are neither delivered nor forwarded.
+ * The options of `openTopic()`. Messages that fail the `schema` are neither delivered nor
+ * forwarded.
  */
 export interface TopicOptions<Message> extends ChannelOptions<Message>, HandleOptions {
   /**

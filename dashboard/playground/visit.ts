@@ -1,6 +1,6 @@
-// Keeps the playground's visitors apart. Each browser has one room with its document, and two identities
-// (the users Ada and Bob). It uses them again on every visit, so reloading the page stores nothing
-// new here or at the edge.
+// Keeps the playground's visitors apart. Each browser has one room with its document, and two
+// identities (the users Ada and Bob). It uses them again on every visit, so reloading the page
+// stores nothing new here or at the edge.
 
 export interface Visit {
   readonly edge: string

@@ -7,7 +7,6 @@ export const body = ({ doc }: Pick<SharedDocument, 'doc'>) => doc.getText('body'
 export const text = (document: Pick<SharedDocument, 'doc' | 'saved'>) => body(document).toString()
 export const saved = (document: Pick<SharedDocument, 'saved'>, place = 'edge') =>
   expect.poll(() => document.saved).toBe(place)
-export const synced = (document: SharedDocument) =>
-  expect.poll(() => document.state).toBe('online')
+export const synced = (document: SharedDocument) => expect.poll(() => document.state).toBe('online')
 export const shows = (document: SharedDocument, content: string) =>
   expect.poll(() => text(document)).toBe(content)

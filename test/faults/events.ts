@@ -87,7 +87,9 @@ export type ClientEvent =
    */
   | { readonly type: 'copy'; readonly key: Key; readonly to: string | undefined }
   | { readonly type: 'receipt'; readonly id: string; readonly state: string }
-  /** The event `present` means that the peer was already in `room.peers` when the room became ready. */
+  /**
+   * The event `present` means that the peer was already in `room.peers` when the room became ready.
+   */
   | ({
       readonly type: 'peer'
       readonly event: 'present' | 'join' | 'update' | 'leave' | 'missed'

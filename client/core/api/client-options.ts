@@ -57,7 +57,11 @@ export interface ClientOptions extends HandleOptions {
    * when the login ends, here or in another tab. Show your login form, and create a new client.
    *
    * @example
-   * createClient({ edge: '/edge', auth: '/api/waypost', onSignedOut: () => location.assign('/login') })
+   * createClient({
+   *   edge: '/edge',
+   *   auth: '/api/waypost',
+   *   onSignedOut: () => location.assign('/login'),
+   * })
    */
   onSignedOut?(error: WaypostError): void
   /**

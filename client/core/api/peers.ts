@@ -39,8 +39,8 @@ export interface Contact {
  * Your own tab gets a message or a request only if you name that very tab on a room's channel, as
  * `room.self` does.
  *
- * `send()`, `sendFile()` and a call's `share()` also take a list. An empty list means nobody. A recipient
- * that is listed twice, or is a `Peer` whose id or user is listed too, counts once.
+ * `send()`, `sendFile()` and a call's `share()` also take a list. An empty list means nobody. A
+ * recipient that is listed twice, or is a `Peer` whose id or user is listed too, counts once.
  */
 export type To = Contact | PeerId | { readonly userId: string }
 

@@ -100,7 +100,8 @@ export interface Room<Presence extends object = AnyPresence>
 }
 
 /** A room after `await room.ready`. */
-export type ReadyRoom<Presence extends object = AnyPresence> = Room<Presence> & EnteredRoom<Presence>
+export type ReadyRoom<Presence extends object = AnyPresence> = Room<Presence> &
+  EnteredRoom<Presence>
 
 interface EnteredRoom<Presence extends object> {
   readonly self: RoomSelf<Presence> & DeclaredLogin & { readonly state: PeerState | 'closed' }
@@ -121,8 +122,8 @@ export interface RoomOptions<Presence> extends HandleOptions {
 }
 
 /**
- * The options of `waypost.room()`. They need a `presence` if you have declared required fields, unless this
- * room has a type of its own in which all fields are optional.
+ * The options of `waypost.room()`. They need a `presence` if you have declared required fields,
+ * unless this room has a type of its own in which all fields are optional.
  */
 export type RoomArguments<Presence> =
   // `Partial<T> extends T` holds if `T` has no required field.

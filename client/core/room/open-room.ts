@@ -161,7 +161,8 @@ export class OpenRoom {
   createHandle(options: RoomOptions<Fields>): Room<Fields> {
     const open = this
 
-    // This holds the caller's listeners and pending calls. Its signal aborts when the handle closes.
+    // This holds the caller's listeners and pending calls. Its signal aborts when the handle
+    // closes.
     const scope = new OpenHandle(this.shared)
     scope.onListener = () => this.view?.gate.onListener()
 

@@ -9,7 +9,10 @@ export const IDENTITY_ERRORS = {
     code: 'signed-out',
     hint: 'Call `signOut()` or `identities.forget(name)`, and create a new client.',
   },
-  'identity-replaced': { code: 'signed-out', hint: 'Create a new client, which calls `secret()` again.' },
+  'identity-replaced': {
+    code: 'signed-out',
+    hint: 'Create a new client, which calls `secret()` again.',
+  },
   'identity-taken': {
     code: 'identity-conflict',
     hint: 'Choose another name, or forget the old identity first.',

@@ -158,7 +158,9 @@ export class Device extends Profile {
     this.#address = address
   }
 
-  /** Opens a tab, and resolves once its client is ready. Pass `relayOnly: false` for direct links. */
+  /**
+   * Opens a tab, and resolves once its client is ready. Pass `relayOnly: false` for direct links.
+   */
   async open(options: TabOptions = {}): Promise<Tab> {
     const { team, userId } = this
     const { sdk } = team
