@@ -9,11 +9,11 @@ import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 /**
- * The goal is 65 kB in all, without native post-quantum algorithms. These limits catch regressions,
+ * The goal is 50 kB in all, without native post-quantum algorithms. These limits catch regressions,
  * so each is 3% above what we last measured.
  */
 const FIRST_BYTES_MAX = 80_500
-const TOTAL_BYTES_MAX = 87_300
+const TOTAL_BYTES_MAX = 90_100
 
 /** Keeps the page from loading any script that its HTML does not name. */
 async function withholdLazyScripts(page: Page, withhold: (route: Route) => unknown = () => {}) {

@@ -90,7 +90,7 @@ describe('the package', () => {
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
       /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|js\.map|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
       /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
-      /^examples\/[\w./-]+$/,
+      /^examples\/[\w./[\]-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
       /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,
       /^docs\/(?!decisions\/|index\.md)[\w/-]+\.md$/,
