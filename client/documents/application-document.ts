@@ -115,8 +115,10 @@ export class ApplicationDocument {
     return id && formatUrl({ id: parseId(id) })
   }
 
+  /** An editor that follows the role must stop once a failure has ended all saving. */
   get role(): Role | undefined {
-    return (this.#engine?.document ?? this.#preview)?.role
+    const hasFailed = this.#resource.closed.aborted && this.#resource.error !== undefined
+    return hasFailed ? undefined : (this.#engine?.document ?? this.#preview)?.role
   }
 
   get saved(): 'memory' | 'device' | 'edge' {

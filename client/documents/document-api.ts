@@ -186,9 +186,9 @@ function exposeHandle<Members extends object>(
   members: Members,
   onClose?: () => void,
 ) {
-  // A document that has only stopped syncing still saves edits, so `saved` goes on changing.
+  // After a failure has closed the document, an editor may be attached, so `saved` goes on changing.
   const stopReportingStatus = source.events.add('status', () => {
-    if (lifetime.resource.handles.has(lifetime) && !lifetime.resource.closed.aborted) {
+    if (handle.state !== 'closed' || handle.error !== undefined) {
       lifetime.listeners.emit('status', handle)
     }
   })

@@ -46,6 +46,8 @@ export interface HandleRequest<Value extends Opened> {
     previous: Value | undefined,
     getLatest: () => HandleRequest<Value>,
   ): Value | Promise<Value>
+  /** The codes of the refusals that may end. Default: `not-allowed` and `removed`. */
+  readonly refusals?: readonly WaypostError['code'][]
   /** True if a handle that has closed with this error is replaced at once. */
   reopensAfter?(error: WaypostError): boolean
 }
@@ -72,6 +74,11 @@ export function reserveHandle<Value extends Opened>(
   cached.reserve()
 
   return cached
+}
+
+/** False for a handle that only finds out whether a refusal has ended, or has been replaced. */
+export function isInUse(handle: object): boolean {
+  return cachedByHandle.get(handle)?.handle === handle
 }
 
 /** Opens the handle again if it has closed or is broken, and otherwise what has closed on it. */
@@ -309,7 +316,7 @@ export class CachedHandle<Value extends Opened = Opened> {
 
     // While the answer is still no, the component keeps its error and its readable document.
     if (attempt === this.#probe) {
-      if (isRefused(attempt)) {
+      if (this.#isRefused(attempt)) {
         this.#endProbe()
       } else if (hasClosed(attempt) || attempt.handle?.state === 'online') {
         end(this.#current)
@@ -366,24 +373,31 @@ export class CachedHandle<Value extends Opened = Opened> {
   #watchAccess(): void {
     const { signal } = this.#releasing
 
-    const onAccess = () => {
-      this.#hasAccessNews = true
-      this.#probeIfRefused()
-    }
-
     const onReturn = () => {
       if (!globalThis.document?.hidden) {
         this.#probeIfRefused()
       }
     }
 
-    this.request.waypost?.on('access', onAccess, { signal })
+    this.request.waypost?.on('access', () => this.checkAccess(), { signal })
     globalThis.addEventListener?.('focus', onReturn, { signal })
     globalThis.document?.addEventListener('visibilitychange', onReturn, { signal })
   }
 
+  /** Call this when a refusal may have ended. */
+  checkAccess(): void {
+    this.#hasAccessNews = true
+    this.#probeIfRefused()
+  }
+
+  #isRefused(attempt: Attempt<Value>): boolean {
+    const { refusals = ['not-allowed', 'removed'] } = this.request
+    const code = errorOf(attempt)?.code
+    return hasClosed(attempt) && code !== undefined && refusals.includes(code)
+  }
+
   #probeIfRefused(): void {
-    if (isRefused(this.#current) && !this.isParentClosed && !this.#isDisplaced) {
+    if (this.#isRefused(this.#current) && !this.isParentClosed && !this.#isDisplaced) {
       this.#probe ??= this.#open(undefined)
     }
   }
@@ -402,11 +416,6 @@ function hasClosed({ handle, failure }: Attempt<Opened>): boolean {
 
 function errorOf({ handle, failure }: Attempt<Opened>): WaypostError | undefined {
   return failure ?? handle?.error
-}
-
-function isRefused(attempt: Attempt<Opened>): boolean {
-  const code = errorOf(attempt)?.code
-  return hasClosed(attempt) && (code === 'not-allowed' || code === 'removed')
 }
 
 /** No component is left to show that edits were lost, so the console does. */

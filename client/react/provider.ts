@@ -17,7 +17,7 @@ import { orAborted } from '../../protocol/core/base/promises.ts'
 import { oncePer } from '../core/index.ts'
 import { ClientHandle, delayClientUntil, isOnDevice, openTabChannel } from '../core/internals.ts'
 import { type ClientOptions, createClient, type Waypost } from '../index.ts'
-import { type CachedHandle, type HandleRequest, retryClosed } from './cached-handle.ts'
+import { type CachedHandle, type HandleRequest, isInUse, retryClosed } from './cached-handle.ts'
 import { useCachedHandle } from './use-handle.ts'
 import { neverChanges, useSelected, watchState } from './values.ts'
 
@@ -56,7 +56,7 @@ const getSignOut = oncePer((_: Waypost) => Promise.withResolvers<void>())
  * Creates a client for the hooks below it, and closes it when it unmounts. Its props are the
  * options of `createClient()`, and functions among them may be new in each render.
  *
- * When `userId` changes away from a user, that user's client closes and the children are remounted,
+ * When `userId` changes away from a user, or their login ends, that user's client closes and the children are remounted,
  * so that nothing of theirs is left. On a server, it connects to nothing.
  *
  * @example
@@ -79,10 +79,24 @@ export function WaypostProvider({ children, ...options }: WaypostProviderProps):
     open: (_signal, previous, getLatest) =>
       isIdle ? createIdleClient(options.edge) : openClient(getLatest as GetLatest, previous),
     reopensAfter: isIdentityChange,
+    refusals: options.userId ? ['not-allowed', 'signed-out'] : ['not-allowed'],
   }
 
-  const waypost = (useCachedHandle(request) as CachedHandle<Waypost>).handle as Waypost
-  const key = useSessionNumber(waypost, options)
+  const cached = useCachedHandle(request) as CachedHandle<Waypost>
+  const waypost = cached.handle as Waypost
+
+  // A user who logs in again after their session has ended keeps their id. All that we see of that
+  // is that the app renders, so we then ask the login handler whether it still disagrees.
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `children` is new when the app renders
+  useEffect(() => {
+    if (options.userId && waypost.error?.code === 'signed-out') {
+      cached.checkAccess()
+    }
+  }, [children])
+
+  const { id, error } = waypost
+  const hasLoginEnded = id !== undefined && error?.code === 'signed-out' && !isIdentityChange(error)
+  const key = `${useSessionNumber(waypost, options)} ${hasLoginEnded}`
   useLoginOfOtherTabs(waypost, options.auth !== undefined)
 
   return createElement(ClientContext.Provider, { key, value: waypost }, children)
@@ -106,7 +120,7 @@ function openClient(getLatest: GetLatest, previous: Waypost | undefined): Waypos
   const onSignedOut = (error: WaypostError) => {
     getSignOut(waypost).resolve()
 
-    if (!isIdentityChange(error)) {
+    if (!isIdentityChange(error) && isInUse(waypost)) {
       getLatest().options.onSignedOut?.(error)
     }
   }
@@ -194,7 +208,7 @@ export function useClient(caller: string): Waypost {
 
 /**
  * Returns the provider's client, and re-renders when its `state`, `error` or `claims` change. With
- * `auth`, `error.code` is `signed-out` while nobody is logged in.
+ * `auth`, `error.code` is `signed-out` if the login handler finds nobody logged in. While the provider's `userId` is missing, it is not asked.
  *
  * @example
  * const waypost = useWaypost()

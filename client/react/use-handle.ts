@@ -74,8 +74,14 @@ export function useFeatureHandle<Value extends Opened>(
     return undefined
   }
 
-  if (suspends && !cached.isReady) {
-    throw cached.isClosed ? cached.takeError() : cached.whenChanged()
+  // Whoever is in front of the page now must not see it. The next login brings a new handle.
+  const hasLoginEnded = cached.error?.code === 'signed-out'
+  if (suspends && (hasLoginEnded || !cached.isReady)) {
+    throw cached.isClosed && !hasLoginEnded ? cached.takeError() : cached.whenChanged()
+  }
+
+  if (hasLoginEnded) {
+    return undefined
   }
 
   // Without a handle, nothing can carry the error, unless it is that of the parent.

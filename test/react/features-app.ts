@@ -141,7 +141,8 @@ function Team() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('vote-team')
   const history = hooks.useMailHistory('dm')
-  const handles = [waypost, room, history, useAgreement(room), hooks.usePrivateDocument('notes')]
+  const notes = hooks.usePrivateDocument('notes', { suspend: false })
+  const handles = [waypost, room, history, useAgreement(room), notes]
 
   const states = new Set(handles.map((handle) => handle?.state))
   return button([...states].join(), () => waypost.signOut({ discardUnsent: true }))

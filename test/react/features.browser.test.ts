@@ -180,12 +180,12 @@ describe('a component', () => {
     expect(await page.evaluate('waypost.signOut()')).toBeUndefined()
   })
 
-  it('keeps its handles, which are closed, when its client signs out', async () => {
+  it('gets no documents or mail once its client has signed out', async () => {
     const { page, render, shows } = await open()
     await render('Team', 'ada')
     await shows('online')
     await page.click('button')
-    await shows('closed')
+    await shows('closed,') // The second state is that of the handles which are undefined.
   })
 
   it('lists people, shows a file in a conversation, and marks that as read', async () => {

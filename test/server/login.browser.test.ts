@@ -156,3 +156,34 @@ it('follows the prop `userId`, and leaves nothing of one user to the next', asyn
   expect(await page.evaluate('mount')).not.toBe(mountOfBob)
   await expect.poll(() => page.evaluate('clientOfBob.state')).toBe('closed')
 })
+
+it('hides everything when the login ends, and goes on when the same user is back', async () => {
+  const userId = newUser('ada')
+  const browser = await new Browser(edge.url).logIn(userId)
+  const page = await openFirstTab(browser, { userId })
+  await shows(page, `${userId}: ${userId}`)
+  await page.evaluate('showBoard()')
+  await page.getByRole('heading', { name: 'write' }).waitFor()
+
+  const mount = await page.evaluate('mount')
+  await page.evaluate('signOut()')
+  await shows(page, `${userId}: signed-out`)
+  expect(await page.evaluate('mount')).not.toBe(mount)
+  expect(await page.textContent('h1')).toBe('no board')
+
+  // An editor outside React, which still has the document, must not look as if it were saving.
+  const afterEdit = await page.evaluate(`{
+    const statuses = []
+    board.on('status', ({ role, saved }) => statuses.push([role ?? null, saved]))
+    globalThis.reportError = () => {}
+    board.doc.getText().insert(0, 'too late')
+    statuses
+  }`)
+  expect(afterEdit).toEqual([[null, 'memory']])
+
+  // The app renders again after its login, with the same props.
+  await browser.logIn(userId)
+  await page.evaluate(`app.render('${edge.url}', ${JSON.stringify({ userId })})`)
+  await shows(page, `${userId}: ${userId}`)
+  await page.getByRole('heading', { name: 'write' }).waitFor()
+})
