@@ -111,7 +111,8 @@ export interface SharedDocument extends Handle {
   readonly doc: Doc
   /**
    * This client's role. It is undefined while the document is loading, once the client has left,
-   * been removed or been refused by the room, and once the document has been deleted or the user signed out.
+   * been removed or been refused by the room, and once the document has been deleted or the user
+   * signed out.
    */
   readonly role: Role | undefined
   /**

@@ -186,7 +186,8 @@ function exposeHandle<Members extends object>(
   members: Members,
   onClose?: () => void,
 ) {
-  // After a failure has closed the document, an editor may be attached, so `saved` goes on changing.
+  // After a failure has closed the document, an editor may be attached, so `saved` goes on
+  // changing.
   const stopReportingStatus = source.events.add('status', () => {
     if (handle.state !== 'closed' || handle.error !== undefined) {
       lifetime.listeners.emit('status', handle)

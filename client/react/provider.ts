@@ -56,8 +56,8 @@ const getSignOut = oncePer((_: Waypost) => Promise.withResolvers<void>())
  * Creates a client for the hooks below it, and closes it when it unmounts. Its props are the
  * options of `createClient()`, and functions among them may be new in each render.
  *
- * When `userId` changes away from a user, or their login ends, that user's client closes and the children are remounted,
- * so that nothing of theirs is left. On a server, it connects to nothing.
+ * When `userId` changes away from a user, or their login ends, that user's client closes and the
+ * children are remounted, so that nothing of theirs is left. On a server, it connects to nothing.
  *
  * @example
  * const app = (userId: string | undefined) => (
@@ -208,7 +208,8 @@ export function useClient(caller: string): Waypost {
 
 /**
  * Returns the provider's client, and re-renders when its `state`, `error` or `claims` change. With
- * `auth`, `error.code` is `signed-out` if the login handler finds nobody logged in. While the provider's `userId` is missing, it is not asked.
+ * `auth`, `error.code` is `signed-out` if the login handler finds nobody logged in. While the
+ * provider's `userId` is missing, it is not asked.
  *
  * @example
  * const waypost = useWaypost()

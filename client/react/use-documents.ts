@@ -30,7 +30,8 @@ type AnyOptions = PrivateDocumentOptions & { readonly suspend?: boolean }
 /**
  * Opens a room's document while the component is mounted, and suspends until it has its content,
  * from this device or from the edge. If it closes before that, the hook throws its error. If it
- * closes later, it is still returned, so that an editor can go on showing it. While the user is signed out, the hook suspends.
+ * closes later, it is still returned, so that an editor can go on showing it. While the user is
+ * signed out, the hook suspends.
  *
  * The component re-renders when `state`, `error`, `role` or `saved` changes, but not on every edit.
  * Use `useContent` or an editor to show the content. After edits have been discarded, the hook

@@ -445,11 +445,13 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
     // The application gets the rest of this turn to look at a handle that is born closed.
     queueMicrotask(() => {
-      if (!isHeard() && !reportedErrors.has(error)) {
-        logToConsole(error)
-      }
-
+      const isReported = isHeard() || reportedErrors.has(error)
       reportedErrors.add(error)
+
+      if (!isReported) {
+        const log = state === 'closed' ? logToConsole : warnOfDelay
+        log(error)
+      }
     })
   }
 
@@ -507,6 +509,12 @@ export async function whenReady(
   const { resource } = getOpenHandle(handle, caller)
   resource.client?.start()
   await resource.whenReady(caller, options, async () => {})
+}
+
+/** An outage is nobody's bug, so it gets one line and no stack trace. */
+function warnOfDelay({ message, hint }: WaypostError): void {
+  // biome-ignore lint/suspicious/noConsole: a wrong address of the edge would be silent otherwise
+  console.warn(`Waypost keeps trying: ${message}. ${hint}`)
 }
 
 function abortedError(what: string, signal: AbortSignal | undefined): WaypostError {

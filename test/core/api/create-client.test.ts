@@ -19,6 +19,7 @@ beforeEach(() => {
   logged = []
   nobodyIsLoggedIn.mockClear()
   vi.spyOn(console, 'error').mockImplementation((error) => logged.push(error.code))
+  vi.spyOn(console, 'warn').mockImplementation((line) => logged.push(line))
 })
 
 afterEach(() => {
@@ -82,7 +83,7 @@ describe('in a page', () => {
 
     await expect.poll(() => waypost.state, { timeout: 5_000 }).toBe('offline')
     expect(waypost.error?.message).toContain('a part of the client did not load')
-    expect(logged).toEqual(['edge-unreachable'])
+    expect(logged).toEqual([expect.stringMatching(/^Waypost keeps trying: a part of the client/)])
 
     repair()
     expect(await waypost.ready).toMatchObject({ state: 'online', error: undefined })

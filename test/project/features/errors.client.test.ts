@@ -66,7 +66,7 @@ const NO_MAILBOX = /has no mailbox/
 const slow = { timeout: 120_000 }
 
 it('names an unreachable edge, and does not also log that', slow, async () => {
-  using log = vi.spyOn(console, 'error')
+  using log = vi.spyOn(console, 'warn')
   await expectCause('http://127.0.0.1:9', /no answer from/)
   expect(log.mock.calls).toEqual([])
 })

@@ -32,6 +32,8 @@ const PROMPTLY_MS = 4_000
  * A call may time out only if a network fault occurred at most this long before the timeout. The
  * value covers the longest retransmission delay.
  */
+/** How much later than a member itself the others can hear of its join, without any fault. */
+const NEWS_MS = 200
 const PROGRESS_MS = 10_000
 /**
  * Time needed to detect a page that died without closing its socket. The page must first miss its
@@ -195,8 +197,8 @@ export class Contract implements Observer {
       return false
     }
 
-    // A receiver that has joined again is a newcomer, and gets nothing from a sender that was cut
-    // off and still listed its previous stay.
+    // A receiver that has joined again is a newcomer, and gets nothing from a sender that still
+    // listed its previous stay, because it was cut off or the news was on its way.
     const { leftAtMs } = this.#historyOf(from, receiver.client)
     const hasLearnedLater = !from.isOpen || leftAtMs.some((atMs) => atMs >= startedAtMs)
 
@@ -205,13 +207,15 @@ export class Contract implements Observer {
       this.#faults.affected([receiver.client.page], receiver.startedAtMs, receiver.joinedAtMs) &&
       this.#faults.affected([from.client.page], receiver.joinedAtMs, receiver.joinedAtMs) &&
       (this.#missedUnknownSenderAtMs.get(from) ?? 0) >= startedAtMs
+    const wasNewsOnItsWay = leftAtMs.some(
+      (atMs) => atMs >= startedAtMs && atMs < receiver.joinedAtMs + NEWS_MS,
+    )
+    const wasCutOff = this.#faults.affected([from.client.page], receiver.startedAtMs, startedAtMs)
     const isUnknownStay =
       hasLearnedLater &&
+      (wasCutOff || wasNewsOnItsWay) &&
       receiver.client.memberships.some(
-        ({ name, endedAtMs }) =>
-          name === receiver.name &&
-          endedAtMs <= startedAtMs &&
-          this.#faults.affected([from.client.page], receiver.startedAtMs, startedAtMs),
+        ({ name, endedAtMs }) => name === receiver.name && endedAtMs <= startedAtMs,
       )
 
     const missedAtMs = Math.max(
