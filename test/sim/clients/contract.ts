@@ -32,9 +32,9 @@ const PROMPTLY_MS = 4_000
  * A call may time out only if a network fault occurred at most this long before the timeout. The
  * value covers the longest retransmission delay.
  */
+const PROGRESS_MS = 10_000
 /** How much later than a member itself the others can hear of its join, without any fault. */
 const NEWS_MS = 200
-const PROGRESS_MS = 10_000
 /**
  * Time needed to detect a page that died without closing its socket. The page must first miss its
  * pings, and then another member must query the room about it.
