@@ -34,6 +34,8 @@ export { withDownloadTimeout } from './base/lazy-code.ts'
 // Identities, and what the tabs of one identity share.
 export type { Identity } from './identity/identity.ts'
 export type { OpenIdentity } from './identity/open-identity.ts'
+export { withTabLock } from './identity/tab-lock.ts'
+export { WriteBuffer } from './identity/write-buffer.ts'
 export { openSuite } from './identity/open-suite.ts'
 export {
   type Changes,

@@ -7,13 +7,13 @@
 import { type ClosedDocument, planRound } from '../../protocol/documents/background-round.ts'
 import type { RoundOutcome } from '../../protocol/documents/background-sync.ts'
 import { documentIdInKey, wallClockMs } from '../core/index.ts'
+import { withTabLock } from '../core/internals.ts'
 import { syncCatalogue } from './catalogue.ts'
 import type { CatalogueItem } from './catalogue-items.ts'
 import { listCheckDates, SYNC_TIMEOUT_MS, syncListedDocument } from './listed-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { listDocumentsWithQueuedFiles } from './queued-files.ts'
 import { FOLDERS } from './storage-keys.ts'
-import { withTabLock } from './tab-lock.ts'
 
 /** What the catalogue says about each document, by document id. */
 type Items = ReadonlyMap<string, CatalogueItem>

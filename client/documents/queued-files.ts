@@ -28,7 +28,7 @@ import {
   QUEUED_FILES_FOLDER,
   type Storage,
 } from '../core/index.ts'
-import { openTabChannel } from '../core/internals.ts'
+import { openTabChannel, withTabLock } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import type { AttachingDocument } from './attachments.ts'
 import {
@@ -38,7 +38,6 @@ import {
   REFUSAL_PAUSE_MS,
 } from './retrying-task.ts'
 import { queueFolder } from './storage-keys.ts'
-import { withTabLock } from './tab-lock.ts'
 
 const ACTIVITY = 'uploading attached files'
 

@@ -28,6 +28,7 @@ import type { CallEvents, RoomCall, ShareOptions } from './api.ts'
 import type { CallStatus } from './call.ts'
 import { getCallHandles } from './call-streams.ts'
 import { Calls } from './calls.ts'
+import { SignalSender } from './signal-sender.ts'
 
 export type { CallBlockedReason, CallEvents, RoomCall, ShareOptions } from './api.ts'
 
@@ -138,7 +139,7 @@ function answerCalls(waypost: Waypost): void {
   // An offer that came before now is lost. An empty message asks the member to repeat it. One that
   // we have no link to has not sent any.
   for (const member of new Set(rooms.all.flatMap(({ members }) => members))) {
-    host.peers.send(member, NO_BYTES).catch(() => {})
+    new SignalSender(member, host).send(NO_BYTES)
   }
 }
 

@@ -34,6 +34,8 @@ export interface StoredIdentity {
   readonly key: SubtleKey
 }
 
+export type RowRange = readonly [from: string, to: string]
+
 export interface Row {
   readonly rowKey: string
   readonly bytes: Uint8Array
@@ -66,6 +68,9 @@ export interface Database {
   add(identity: StoredIdentity, overwrites?: boolean): Promise<boolean>
   /** Resolves to the rows from `from` (inclusive) to `to` (exclusive), ordered by row key. */
   read(from: string, to: string, limit?: number): Promise<readonly Row[]>
+  /** Like `read`, for several ranges in one transaction. */
+  readTogether(ranges: readonly RowRange[]): Promise<readonly Row[]>
+
   /**
    * Applies all changes atomically, and resolves once they are on disk. Resolves to false, and
    * changes nothing, if the fence is outdated.

@@ -17,7 +17,7 @@ import {
   entryEncryption,
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Fence, Rows } from './database.ts'
+import type { Fence, Row, Rows } from './database.ts'
 import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } from './storage.ts'
 
 /**
@@ -93,6 +93,7 @@ export async function encryptedStorage(
     get: (key) => readAfterCommits(() => readEntry(database, encryption, key)),
     list: (folder, range) =>
       readAfterCommits(() => readFolder(database, encryption, folder, range)),
+    listTogether: (folders) => readAfterCommits(() => readFolders(database, encryption, folders)),
     commit: async (changes) => {
       await tryCommit(changes)
     },
@@ -165,14 +166,29 @@ async function readFolder(
   return readRange(database, encryption, { from, to, limit })
 }
 
+async function readFolders(
+  database: Rows,
+  encryption: EntryEncryption,
+  folders: readonly string[],
+): Promise<readonly StorageEntry[]> {
+  const prefixes = await Promise.all(folders.map(encryption.hidePath))
+  const rows = await database.readTogether(prefixes.map((prefix) => [prefix, `${prefix}~`]))
+
+  return decryptRows(encryption, rows)
+}
+
+async function decryptRows(encryption: EntryEncryption, rows: readonly Row[]) {
+  const opened = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
+  return opened.filter((plaintext) => plaintext !== undefined).map(decodeEntry)
+}
+
 async function readRange(
   database: Rows,
   encryption: EntryEncryption,
   { from, to, limit }: { from: string; to: string; limit: number | undefined },
 ): Promise<readonly StorageEntry[]> {
   const rows = await database.read(from, to, limit)
-  const opened = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
-  const entries = opened.filter((plaintext) => plaintext !== undefined).map(decodeEntry)
+  const entries = await decryptRows(encryption, rows)
 
   const damagedCount = rows.length - entries.length
   const lastRow = rows.at(-1)

@@ -16,6 +16,7 @@ import {
   type Fence,
   IDENTITY_ROW,
   type Row,
+  type RowRange,
   type StoredIdentity,
   throwDeleted,
   wrapStorageErrors,
@@ -109,7 +110,17 @@ class IndexedDb implements Database {
     const rows: unknown[] = await this.#transactWithRetry('readonly', (store) =>
       store.getAll(range, limit),
     )
-    return rows.filter((row): row is Row => (row as Partial<Row>).bytes instanceof Uint8Array)
+    return rows.filter(isRow)
+  }
+
+  async readTogether(ranges: readonly RowRange[]): Promise<readonly Row[]> {
+    let requests: IDBRequest<unknown[]>[] = []
+    await this.#transactWithRetry('readonly', (store) => {
+      requests = ranges.map(([from, to]) => store.getAll(IDBKeyRange.bound(from, to, false, true)))
+      return requests.at(-1)
+    })
+
+    return requests.flatMap(({ result }) => result).filter(isRow)
   }
 
   /** Resolves to false, and changes nothing, if the fence has passed to another token. */
@@ -227,6 +238,10 @@ class IndexedDb implements Database {
     this.#discard(connection)
     return transact(await this.#ensureOpen(), mode, act)
   }
+}
+
+function isRow(row: unknown): row is Row {
+  return (row as Partial<Row>).bytes instanceof Uint8Array
 }
 
 function createStores(connection: IDBDatabase): void {

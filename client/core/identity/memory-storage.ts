@@ -30,6 +30,9 @@ export function memoryStorage(): Storage {
         .sort(([one], [other]) => compareKeys(one, other))
         .slice(0, limit)
         .map(([key, value]) => [key, value.slice()]),
+    listTogether: async (folders) =>
+      (await Promise.all(folders.map((folder) => storage.list(folder)))).flat(),
+
     commit: async (changes) => {
       for (const [key, value] of changes) {
         if (value === undefined) {

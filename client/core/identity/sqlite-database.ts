@@ -14,6 +14,7 @@ import {
   type Fence,
   IDENTITY_ROW,
   type Row,
+  type RowRange,
   type StoredIdentity,
   throwDeleted,
   wrapStorageErrors,
@@ -113,6 +114,12 @@ export class SqliteDatabase implements Database {
     const sql =
       'SELECT rowKey, bytes FROM rows WHERE rowKey >= ? AND rowKey < ? ORDER BY rowKey LIMIT ?'
     return this.#select(sql, from, to, limit)
+  }
+
+  readTogether(ranges: readonly RowRange[]): Promise<readonly Row[]> {
+    const isInRange = ranges.map(() => 'rowKey >= ? AND rowKey < ?').join(' OR ')
+    const sql = `SELECT rowKey, bytes FROM rows WHERE ${isInRange} ORDER BY rowKey`
+    return this.#select(sql, ...ranges.flat())
   }
 
   #select(sql: string, ...values: unknown[]): Promise<readonly Row[]> {

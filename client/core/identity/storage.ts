@@ -9,6 +9,9 @@ export interface Storage {
    * key segments are sorted numerically, and other segments are in a stable but arbitrary order.
    */
   list(folder: string, range?: EntryRange): Promise<readonly StorageEntry[]>
+  /** Like `list`, but reads several folders in one transaction, so that no commit lies between. */
+  listTogether(folders: readonly string[]): Promise<readonly StorageEntry[]>
+
   /**
    * Writes all entries atomically, deleting those whose value is undefined. Resolves once the
    * changes are on disk.
@@ -113,6 +116,14 @@ export function storageBelow(
 
       return entries.map(([key, value]) => [key.slice(prefix.length), value])
     },
+    listTogether: async (subfolders) => {
+      const entries = await storage.listTogether(subfolders.map((sub) => prefixFor(sub) + sub))
+      return entries.map(([key, value]) => [
+        except?.test(key) ? key : key.slice(folder.length),
+        value,
+      ])
+    },
+
     commit: scopeCommit((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),
     fence: async (name, onLost) => scopeCommit(await storage.fence(folder + name, onLost)),

@@ -5,9 +5,9 @@
 // suspended.
 
 import type { FeatureHost } from '../../core/index.ts'
+import { withTabLock } from '../../core/internals.ts'
 import type { SharedDocument } from '../api.ts'
 import { createRetryingTask } from '../retrying-task.ts'
-import { withTabLock } from '../tab-lock.ts'
 
 /**
  * Runs `work` now, whenever the document is edited or reconnects, and again after a failure, until

@@ -31,6 +31,11 @@ export class ObjectRows implements Rows {
     )
   }
 
+  /** The store is synchronous, so no write can come between these reads. */
+  async readTogether(ranges: readonly (readonly [from: string, to: string])[]) {
+    return (await Promise.all(ranges.map(([from, to]) => this.read(from, to)))).flat()
+  }
+
   async write(changes: Changes, fence?: Fence): Promise<boolean> {
     if (fence !== undefined && this.#fences.get(fence.name) !== fence.token) {
       return false

@@ -11,6 +11,14 @@ import { SIZES } from './suite.ts'
  */
 export const PASSPHRASE_ROUNDS = 600_000
 
+/** The result of `crypto.randomUUID()`, by itself or as `location.hash`. */
+const RANDOM_UUID = /^#?[\da-f]{8}-[\da-f]{4}-4[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/
+
+/** True if the password has 122 random bits, which nobody can guess, however cheap a guess is. */
+export function isUnguessable(password: string): boolean {
+  return RANDOM_UUID.test(password)
+}
+
 /**
  * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has
  * none, and a JavaScript implementation would slow down the user more than it slows down an
@@ -20,7 +28,7 @@ export async function passphraseKey(
   subtle: Subtle,
   passphrase: string,
   salt: Uint8Array,
-  rounds = PASSPHRASE_ROUNDS,
+  rounds = isUnguessable(passphrase) ? 1 : PASSPHRASE_ROUNDS,
 ): Promise<Uint8Array> {
   // Characters such as é have several Unicode encodings, and the passphrase must work whichever one
   // a keyboard produces.

@@ -156,6 +156,7 @@ export class SimulatedDevice {
     const { world, random } = this.#environment
     const numberIn = (key: string) => Number(key.split('/')[2])
     return {
+      listTogether: () => Promise.reject(new Error('not used')),
       get: async (key) => this.values.get(key),
       list: async (folder) =>
         [...this.values]

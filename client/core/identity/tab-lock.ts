@@ -4,9 +4,10 @@
 // and steals the lock only if there is no answer. The holder needs no timer for that, which a
 // browser would throttle in the background.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { FeatureHost } from '../core/index.ts'
-import { openTabChannel, setProgressDeadline } from '../core/internals.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { openTabChannel } from '../base/platform.ts'
+import { setProgressDeadline } from '../base/within.ts'
+import type { FeatureHost } from '../host/feature-host.ts'
 
 /** How often a waiting tab asks the holder, and so how long the holder has to answer. */
 const ASK_EVERY_MS = 15_000
