@@ -1,353 +1,608 @@
-// A *replica* connects a Y.Doc to this device's storage (`storedCopy`), to the edge's log of
-// encrypted edits (`logSync`), and to other tabs and peers (`peers`). It gets all platform APIs as
-// `ports`, so it also runs in the simulator.
-//
-// A local edit takes two paths. It goes to the other connected clients at once, as a *live* frame
-// that is not stored. It also becomes *pending*, until we have appended it to the log.
-//
-// A writer records other clients' live edits as pending too, and appends them if their authors fail
-// to do so (unlogged-updates.ts).
+// Syncs a local document with the edge. This is the host of the documents' machine
+// (protocol/documents/sync-machine.ts): it feeds the machine, does its jobs, and offers the calls
+// that wait for its status. The application reaches a replica through its handles, while the
+// catalogue and the background sync use theirs directly.
 
-import type * as Y from 'yjs'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
-import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import type { Alarm } from '../core/index.ts'
-import type { DocumentAccess } from './access-types.ts'
-import { diverged } from './divergence.ts'
-import { DocBinding } from './doc-binding.ts'
-import { LiveFrames } from './live-frames.ts'
-import { LogSync } from './log-sync.ts'
-import type { Membership } from './membership.ts'
-import { PeerSync } from './peer-sync.ts'
-import type { UpdateOrigin } from './pending-set.ts'
-import type { DocumentPresence } from './presence.ts'
-import { type OutgoingPresence, PresenceSync } from './presence-sync.ts'
-import { type LoadedDocument, loadFromStorage } from './replica-loading.ts'
-import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
-import { ReplicaQueues } from './replica-queues.ts'
-import type { StoredCopy } from './stored-copy.ts'
-import type { SyncPeer, UpdateSource } from './sync-peer.ts'
-import { UnloggedUpdates } from './unlogged-updates.ts'
-import { hasContent } from './updates.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lazy, orAborted, withDeadline } from '../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { isInNextEntry } from '../../protocol/documents/append-schedule.ts'
+import { encodeLogEntry } from '../../protocol/documents/entry.ts'
+import type { DocumentFrame, LogPage } from '../../protocol/documents/frames.ts'
+import { SyncMachine } from '../../protocol/documents/sync-machine.ts'
+import type {
+  Job,
+  LogRow,
+  RosterCall,
+  SyncCall,
+  SyncEffect,
+  SyncInput,
+  SyncJobs,
+  SyncStatus,
+} from '../../protocol/documents/sync-types.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type EdgeAccess,
+  type FeatureHost,
+  Listeners,
+  loadCode,
+  MachineRunner,
+  nowMs,
+  wallClockMs,
+  within,
+} from '../core/index.ts'
+import type { DocumentAccess } from './access.ts'
+import type { QueuedFiles } from './files/queued-files.ts'
+import { type LocalDocument, reportUncaught } from './local-document.ts'
+import { type LogConnection, type LogSocket, openLogSocket } from './log/connection.ts'
+import type { Membership } from './members/membership.ts'
+import { LiveFrames } from './peers/live-frames.ts'
+import { DocumentPresence } from './peers/presence.ts'
+import { Coverage } from './storage/coverage.ts'
+import { mergeOldest } from './storage/stored-copy.ts'
+import { type Doc, isWellFormed, mergeLog, wouldDamageDoc } from './yjs.ts'
+
+/** How long closing waits for the edge to store edits that are safe on this device. */
+const SHORT_WAIT_MS = 1_000
+
+/** How much longer it waits for edits that exist only in memory, a checkpoint, or the storage. */
+const LONG_WAIT_MS = 9_000
+
+export interface ReplicaOptions {
+  /** The version of the application's data model. Default: 0. */
+  readonly schema?: number | undefined
+
+  /** Set if the application has opened the document. Otherwise nobody sees us there. */
+  readonly presence?: DocumentPresence
+
+  /** Only a catalogue's socket has shares. Each connection starts by sending all of them again. */
+  readonly shares?: { onConnecting(): void; onShare(payload: Uint8Array): void }
+}
+
+interface WaitingCall {
+  resolve(): void
+  reject(error: unknown): void
+}
 
 export class Replica {
-  /** The document's id as text. */
   readonly id: string
-  readonly doc: Y.Doc
-  readonly storedCopy: StoredCopy
-  readonly membership: Membership
-  readonly logSync: LogSync
-  readonly presence: DocumentPresence
-  readonly presenceSync: PresenceSync
-  /** It is *active* while there is at least one tab or peer to forward updates to. */
-  readonly peers: PeerSync
-  readonly #ports: ReplicaPorts
-  readonly #appendSchedule: AppendSchedule
-  readonly #live: LiveFrames
-  readonly #binding: DocBinding
-  readonly #unloggedUpdates: UnloggedUpdates
-  readonly #queues: ReplicaQueues
-  #commitAlarm: Alarm | undefined
-  /** While `closing`, the replica still sends what is in its outgoing queue. */
-  #state: 'open' | 'closing' | 'closed' = 'open'
-  #onChange = () => {}
-  #hasFinishedDiscarding = false
+  readonly doc: Doc
+  readonly host: FeatureHost
+  readonly access: DocumentAccess
+  readonly local: LocalDocument
+  readonly members: Membership
+  readonly live: LiveFrames
+  readonly machine: SyncMachine
 
-  /** Opens the replica with this device's content. Call `logSync.connect()` to start syncing. */
-  static async open(
-    ports: ReplicaPorts,
+  /** False if only the catalogue or the background sync uses us, so the user cannot have edited. */
+  readonly isOpenedByApplication: boolean
+
+  /** `status` also fires when the state of `files` changes. */
+  readonly events = new Listeners<{ status(): void }>('document', ['status'])
+
+  status!: SyncStatus
+
+  /** The newest connection, which may have closed since. */
+  connection: LogConnection | undefined
+
+  /** Undefined until the document has files that wait on this device, or `loadFiles` is called. */
+  files: QueuedFiles | undefined
+
+  /** True while the application waits for its own deletion of the document. */
+  isDeleting = false
+
+  readonly #edge: EdgeAccess
+  readonly #options: ReplicaOptions
+  readonly #runner: MachineRunner<SyncInput, SyncEffect>
+  readonly #lifetime = new AbortController()
+
+  /** The edits that each call of `sync()` waits for. */
+  readonly #awaitedEdits = new Set<Coverage>()
+
+  #socket: LogSocket | undefined
+  #closing: Promise<void> | undefined
+
+  /** The local document and the membership must be loaded. Call `connect()` to start syncing. */
+  constructor(
+    { host, edge }: { readonly host: FeatureHost; readonly edge: EdgeAccess },
     access: DocumentAccess,
+    local: LocalDocument,
+    members: Membership,
     options: ReplicaOptions,
-  ): Promise<Replica> {
-    const loaded = await loadFromStorage(ports, access, options)
-    loaded.claimDoc()
-    return new Replica(toBase64url(access.id), ports, options, loaded)
-  }
-
-  private constructor(
-    id: string,
-    ports: ReplicaPorts,
-    { doc, schema }: ReplicaOptions,
-    { storedCopy, membership, presence, updates }: LoadedDocument,
   ) {
-    this.id = id
-    this.doc = doc
-    this.storedCopy = storedCopy
-    this.membership = membership
-    this.presence = presence
-    this.#ports = ports
-    this.#queues = new ReplicaQueues(ports)
+    const { schema = 0, presence } = options
+    const { wantsUndelete } = access
 
-    this.#binding = this.#createBinding()
-    this.#appendSchedule = new AppendSchedule(storedCopy.pending, ports.random())
-    this.presenceSync = new PresenceSync(presence, ports, (own) => this.#sendPresence(own))
-    this.logSync = this.#createLogSync(schema)
-    this.#unloggedUpdates = this.#createUnloggedUpdates()
-    this.peers = this.#createPeerSync()
-    this.#live = this.#createLiveFrames()
+    this.id = members.id
+    this.doc = local.doc
+    this.host = host
+    this.access = access
+    this.local = local
+    this.members = members
+    this.isOpenedByApplication = presence !== undefined
+    this.#edge = edge
+    this.#options = options
 
-    storedCopy.setCommitListener(() => this.#handleCommit())
-    membership.setRosterListener(() => this.#handleMembersChange())
+    this.live = new LiveFrames(this, presence ?? new DocumentPresence())
+    this.machine = new SyncMachine({ members, content: local, schema, wantsUndelete, random: Math.random })
+    this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
 
-    this.#binding.attach()
-    this.#binding.load(updates)
-  }
-
-  // ---- state ------------------------------------------------------------------------------------
-
-  /** Sets the one listener that is called whenever the replica's state may have changed. */
-  setChangeListener(listener: () => void): void {
-    this.#onChange = listener
-  }
-
-  /** The room whose document this is. */
-  get room(): string | undefined {
-    return this.membership.room?.name
-  }
-
-  /** The number of other clients that are connected to this document at the edge. */
-  get otherClientCount(): number {
-    return this.#live.otherClientCount
-  }
-
-  /** True if the edge lacks edits that were made on this device. */
-  get hasUnsentEdits(): boolean {
-    return [...this.storedCopy.pending.values()].some(({ isOwn }) => isOwn)
-  }
-
-  /** True if a malicious update has broken the Y.Doc, which then stops reporting edits. */
-  get isDamaged(): boolean {
-    return this.#binding.isDamaged
-  }
-
-  /** True if the Y.Doc has edits that must never be saved: a reader's, or discarded ones. */
-  get hasDiverged(): boolean {
-    return diverged.has(this.doc)
-  }
-
-  get hasUnsavableEdits(): boolean {
-    return this.hasDiverged || this.#binding.hasEditsSinceDamage
-  }
-
-  /**
-   * True if the application needs a new Y.Doc. That is so after `discard()` has finished, and when
-   * a reader who has edited the Y.Doc becomes a writer.
-   */
-  get isDiscarded(): boolean {
-    const hasStoppedSyncing = this.logSync.isClosed // Both `discard()` and `close()` cause this.
-    if (hasStoppedSyncing) {
-      return this.#hasFinishedDiscarding
-    }
-
-    return this.hasDiverged && this.membership.isWriter
-  }
-
-  // ---- discarding and closing -------------------------------------------------------------------
-
-  /**
-   * Gives up the unsent edits. `deleteStored` removes them from storage. The application is told
-   * only after that, because it may reopen the document at once, and would load them again.
-   */
-  async discard(deleteStored?: () => Promise<void>): Promise<void> {
-    diverged.add(this.doc)
-    this.logSync.close()
-
-    try {
-      await this.storedCopy.freeze()
-      await deleteStored?.()
-    } finally {
-      this.#hasFinishedDiscarding = true
-      this.#onChange()
-    }
-  }
-
-  /** Tells the others that this client is leaving, and waits until everything is stored. */
-  async close(): Promise<void> {
-    if (this.#state === 'open') {
-      this.#state = 'closing'
-    }
-
-    this.#binding.detach()
-    this.presenceSync.close()
-    await this.#queues.outgoingSettled()
-
-    this.#state = 'closed'
-    this.#queues.close()
-    this.logSync.close()
-    this.#live.close()
-    this.#commitAlarm?.cancel()
-    await this.storedCopy.commit()
-  }
-
-  // ---- sending ----------------------------------------------------------------------------------
-
-  #handleLocalEdit(update: Uint8Array): void {
-    if (this.otherClientCount > 0) {
-      this.#live.sendEdit(update)
-    }
-
-    // We keep our edits from peers while we may not write, or a thief could know the current keys.
-    if (this.logSync.mayShareEdits) {
-      this.#forwardToPeers(update, 'local')
-    }
-
-    this.#addPending(update)
-  }
-
-  #forwardToPeers(update: Uint8Array, source: UpdateSource): void {
-    if (this.peers.isActive) {
-      this.#queues.send(() => this.peers.forwardUpdate(update, source))
-    }
-  }
-
-  #addPending(update: Uint8Array, origin?: UpdateOrigin): void {
-    // Another writer can append the edit for us only if it has received it as a live frame.
-    const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
-    const sentLiveAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
-
-    this.storedCopy.addPending(update, { ...origin, sentLiveAtMs })
-    this.logSync.scheduleAppend()
-    this.#onChange()
-  }
-
-  /** Peers may get the whole Y.Doc, unless it has edits that this client must keep to itself. */
-  #mayShareDoc(): boolean {
-    const hasOnlyLoggedEdits = this.storedCopy.pending.size === 0
-    return !this.hasDiverged && (hasOnlyLoggedEdits || this.logSync.mayShareEdits)
-  }
-
-  #sendPresence(presence: OutgoingPresence): void {
-    this.#live.sendPresence(presence)
-
-    if (this.peers.isActive) {
-      this.#queues.send(() => this.peers.forwardPresence(presence))
-    }
-  }
-
-  // ---- receiving --------------------------------------------------------------------------------
-
-  receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
-    this.#queues.receiveFromPeer(async () => {
-      // We cannot decrypt the message yet, but the log may be about to deliver the keys.
-      if (this.membership.keys === undefined) {
-        await this.logSync.idle
-      }
-
-      if (!this.isDamaged) {
-        await this.peers.receive(peer, message)
-      }
-    })
-  }
-
-  #applyLogged(updates: readonly Uint8Array[]): void {
-    // `load` is faster for a whole document, but it forwards nothing to peers. It also attaches a
-    // listener to the Y.Doc, which must not happen once we are closing.
-    const mayBeWholeDocument = !hasContent(this.doc)
-    const canUseLoad = !this.peers.isActive && this.#state === 'open'
-
-    if (mayBeWholeDocument && canUseLoad) {
-      this.#binding.load(updates)
-    } else {
-      this.#binding.apply(updates, 'log')
-    }
-  }
-
-  #handleMembersChange(): void {
-    this.peers.hideExcludedPeers()
+    local.shareEdit = (update) => this.live.shareEdit(update)
+    local.onChange = () => this.dispatch({ kind: 'changed' })
+    local.onChange()
 
     // The keys may have changed, and others drop a presence that is encrypted with an old one.
-    this.presenceSync.announce()
+    members.onChange = () => {
+      local.onChange()
+      this.live.peers?.hideExcludedPeers()
+      this.live.announce()
+    }
   }
 
-  /** Nothing tells us when a full disk has space again, so a failed commit is repeated. */
-  #handleCommit(): void {
-    const { time } = this.#ports
-    this.#commitAlarm?.cancel()
+  connect(): void {
+    const { local, host } = this
 
-    if (this.storedCopy.hasFailed && this.#state !== 'closed') {
-      const retryAtMs = time.nowMs() + DOCUMENT_RETRY_MS
-      this.#commitAlarm = time.setAlarm(retryAtMs, () => void this.storedCopy.commit())
+    local.onFilesChange = () =>
+      void this.loadFiles()
+        .then((files) => files.refresh())
+        .catch(host.report.failure('uploading attached files'))
+
+    if (local.hasQueuedFiles) {
+      local.onFilesChange()
     }
 
-    this.#onChange()
+    this.dispatch({ kind: 'connect' })
   }
 
-  // ---- wiring -----------------------------------------------------------------------------------
+  /**
+   * Aborted once the document has closed. Syncing uses this instead of the client's signal, which
+   * aborts earlier, so that the last edits can still be sent while the client is closing.
+   */
+  get signal(): AbortSignal {
+    return this.#lifetime.signal
+  }
 
-  #createBinding(): DocBinding {
-    const { doc, membership, storedCopy } = this
-    return new DocBinding({
-      doc,
-      membership,
-      storedCopy,
-      origin: this,
-      isClosed: () => this.#state === 'closed',
-      onLocalEdit: (update) => this.#handleLocalEdit(update),
-      onRemoteUpdate: (update, source) => this.#forwardToPeers(update, source),
-      onProblem: () => this.#onChange(),
-      onError: (error) => this.#ports.onError(error),
+  readonly loadFiles = lazy(async (): Promise<QueuedFiles> => {
+    const { QueuedFiles } = await loadCode(() => import('./files/queued-files.ts'))
+    this.files = new QueuedFiles(this)
+
+    return this.files
+  })
+
+  /** Resolves to the builder of roster entries, which a room's document never needs. */
+  readonly loadRosterChanges = lazy(async () => {
+    const { RosterChanges } = await loadCode(() => import('./members/roster-changes.ts'))
+    const { copy } = this.local
+
+    // A removal does not retain entries that would damage a Y.Doc, so that new devices ignore them.
+    return new RosterChanges(this.members, () => {
+      copy.dropHarmful()
+      return copy.rows.filter(({ update }) => update.length > 0)
     })
+  })
+
+  // ---- running the machine ----------------------------------------------------------------------
+
+  dispatch(input: SyncInput): void {
+    this.#runner.dispatch(input)
   }
 
-  #createLogSync(schema: number): LogSync {
-    const { membership, storedCopy } = this
-    return new LogSync({
-      ...this.#ports,
-      schema,
-      membership,
-      storedCopy,
-      appendSchedule: this.#appendSchedule,
-      findUnloggedContent: () => this.#binding.encodeUnloggedContent(),
-      apply: (updates) => this.#applyLogged(updates),
-      onLiveFrame: (frame) => this.#queues.receiveLive(() => this.#live.receive(frame)),
-      onEdgeLost: () => this.#queues.receiveLive(async () => this.#live.handleEdgeLoss()),
-      onConflictChange: (hasConflict) => this.peers.setRosterConflict(hasConflict),
-      onChange: () => this.#onChange(),
-    })
+  #perform(effect: SyncEffect): void {
+    switch (effect.kind) {
+      case 'connect':
+        return this.#openSocket()
+
+      case 'disconnect':
+        this.#socket?.close()
+        this.#socket = undefined
+        return
+
+      case 'edgeLost':
+        return this.live.handleEdgeLoss()
+
+      case 'send':
+        return this.connection?.send(effect.frame, effect.expectsPage)
+
+      case 'job':
+        return void this.#doJob(effect.job)
+
+      case 'settle': {
+        const call = effect.call as unknown as WaitingCall
+        return effect.error ? call.reject(effect.error) : call.resolve()
+      }
+
+      case 'report':
+        return reportUncaught(effect.error)
+
+      case 'status':
+        return this.#showStatus(effect.status)
+    }
   }
 
-  #createUnloggedUpdates(): UnloggedUpdates {
-    return new UnloggedUpdates({
-      ports: this.#ports,
-      binding: this.#binding,
-      membership: this.membership,
-      appendSchedule: this.#appendSchedule,
-      isOffline: () => !this.logSync.isSynced,
-      addPending: (update, origin) => this.#addPending(update, origin),
-      onKnownOwnEdit: () => {
-        this.storedCopy.countPendingAsOwnWork()
-        this.#onChange()
+  #openSocket(): void {
+    const { shares } = this.#options
+
+    this.#socket = openLogSocket(this.#edge, this.members, {
+      onAttempt: (connection) => {
+        this.connection = connection
+        shares?.onConnecting()
+
+        return this.machine.readFrame()
       },
+
+      onFrame: (frame: DocumentFrame) => {
+        if (['page', 'denied', 'checkpointWanted'].includes(frame.kind)) {
+          this.dispatch({ kind: 'frame', frame })
+        } else if (frame.kind === 'share' && shares !== undefined) {
+          shares.onShare(frame.payload)
+        } else {
+          this.live.receive(frame)
+        }
+      },
+
+      onLost: (refusal) => this.dispatch({ kind: 'lost', refusal }),
     })
   }
 
-  #createPeerSync(): PeerSync {
-    return new PeerSync({
-      doc: this.doc,
-      membership: this.membership,
-      presence: this.presenceSync,
-      dateMs: this.#ports.dateMs,
-      mayShareDoc: () => this.#mayShareDoc(),
-      addRoster: (entries, isAllowed) => this.logSync.addRoster(entries, isAllowed),
-      apply: (update, from) => this.#unloggedUpdates.applyFromPeer(update, from),
+  #showStatus(status: SyncStatus): void {
+    const { local } = this
+    const before: SyncStatus | undefined = this.status
+    this.status = status
+
+    local.role = this.members.role
+    local.copy.saveRole(status.role)
+
+    if (status.isSynced && !before?.isSynced) {
+      local.copy.markSynced(wallClockMs())
+    }
+
+    if (before?.hasRosterConflict && !status.hasRosterConflict) {
+      this.live.peers?.greetLinkedPeers()
+    }
+
+    this.events.emit('status')
+  }
+
+  // ---- the machine's jobs -----------------------------------------------------------------------
+
+  async #doJob({ name, args }: Job): Promise<void> {
+    const job = this.#jobs[name] as (...all: unknown[]) => unknown
+    let outcome: SyncInput
+
+    try {
+      outcome = { kind: 'jobDone', result: await job(...args) }
+    } catch (error) {
+      outcome = { kind: 'jobFailed', error }
+    }
+
+    this.dispatch(outcome)
+  }
+
+  /** The machine starts a job that needs a connection only while there is one. */
+  get #log(): LogConnection {
+    return this.connection as LogConnection
+  }
+
+  readonly #jobs: SyncJobs = {
+    readRoster: (page) => this.members.readPage(page),
+    readContent: (page) => this.#readContent(page),
+    dropUnconfirmed: () => this.members.dropUnconfirmed(),
+    applyOwnEntry: (entry) => this.members.add([encodeLogEntry(entry)]),
+
+    discardInvitation: () => {
+      this.members.invitation = undefined
+    },
+
+    renewGroupKey: () =>
+      this.members.renewGroupKey().catch((error) => {
+        return error instanceof WaypostError ? error : Promise.reject(error)
+      }),
+
+    // This order keeps the updates that would damage a Y.Doc from becoming pending.
+    forgetLog: () => {
+      this.local.copy.dropHarmful()
+      this.#replaceRows(Infinity)
+    },
+
+    buildChange: async (change) => (await this.loadRosterChanges())[change](),
+    buildForCall: (call) => call.build().catch((error: Error) => error),
+    appendRosterEntry: (entry, firstUnreadSeq = 0) => this.#log.append({ entry }, { firstUnreadSeq }),
+    appendRun: (run) => this.#log.appendRun(run),
+
+    mergeEdits: () => {
+      const { local } = this
+      return mergeOldest([...local.copy.pending].filter(isInNextEntry), local.encodeUnloggedContent())
+    },
+
+    appendEdit: (update) => this.#log.appendEdit(update, this.#options.schema ?? 0),
+    startCheckpoint: (schema) => this.#startCheckpoint(schema),
+    roundTrip: () => this.#log.roundTrip(),
+    runAlone: (work) => work(),
+  }
+
+  async #readContent(page: LogPage): Promise<number> {
+    const { copy } = this.local
+    const opened = await this.#log.openPage(page, copy.rows)
+
+    // Accepting a checkpoint deletes the updates that it contains, so finding out only afterwards
+    // that it damages a Y.Doc would lose them. We therefore try it on a scratch Y.Doc first.
+    const hasContentToLose = copy.rows.length + copy.pending.size > 0
+    const isUsableCheckpoint = (update: Uint8Array) =>
+      opened.isOwnCheckpoint || (isWellFormed(update) && !(hasContentToLose && wouldDamageDoc([update])))
+
+    const checkpoint = opened.checkpoint && emptyUnless(opened.checkpoint, isUsableCheckpoint)
+    const edits = opened.edits.map((row) => emptyUnless(row, isWellFormed))
+
+    const lastReplacedSeq = page.isRestart ? Infinity : checkpoint?.seq
+    const omittedBytes = lastReplacedSeq === undefined ? 0 : this.#replaceRows(lastReplacedSeq, checkpoint)
+    copy.addRows(edits)
+
+    const rows = checkpoint ? [checkpoint, ...edits] : edits
+    this.live.apply(rows.map(({ update }) => update), 'edge')
+
+    return checkpoint ? omittedBytes : 0
+  }
+
+  /** The edits that the log loses are pending again, so calls of `sync()` wait for them too. */
+  #replaceRows(lastSeq: number, checkpoint?: LogRow): number {
+    const omittedBytes = this.local.copy.replaceRows(lastSeq, checkpoint)
+    this.#awaitedEdits.forEach(this.#addPendingEditsTo)
+
+    return omittedBytes
+  }
+
+  readonly #addPendingEditsTo = (edits: Coverage): void => {
+    for (const { coverage } of this.local.copy.pending) {
+      edits.add(coverage)
+    }
+  }
+
+  /**
+   * We merge the stored rows rather than encode the open Y.Doc, which may hold edits that are not
+   * in the log, and deleted content that is kept for undo.
+   */
+  async #startCheckpoint(schema: number): Promise<boolean> {
+    const { copy } = this.local
+    const connection = this.#log
+    const merge = () => mergeLog(copy.rows.map((row) => row.update))
+
+    let update = merge()
+    if (update === undefined) {
+      copy.dropHarmful()
+      update = merge()
+    }
+
+    const upload = update && (await connection.sealCheckpoint(update, copy.position, schema))
+    if (upload === undefined) {
+      return false
+    }
+
+    // It rejects only if the connection ends, and the machine then forgets the upload by itself.
+    connection.append(upload, { isWanted: () => this.machine.wantsCheckpoint }).then(
+      (result) => this.dispatch({ kind: 'checkpointEnded', result }),
+      () => {},
+    )
+
+    return true
+  }
+
+  // ---- status -----------------------------------------------------------------------------------
+
+  /** What is wrong now: the document's own problem, or else a file's. */
+  get error(): WaypostError | undefined {
+    return this.status.error ?? this.files?.error
+  }
+
+  /** Why we are not connected, if known. That may be an attempt which still waits for its token. */
+  get connectionError(): WaypostError | undefined {
+    const cause = this.#socket?.cause ?? this.status.refusal?.error
+    if (cause === undefined || cause instanceof WaypostError) {
+      return cause
+    }
+
+    return new WaypostError('edge-unreachable', 'could not connect to the edge', { cause })
+  }
+
+  /** True if the edge has everything, except for files that it has refused. */
+  get hasNothingToUpload(): boolean {
+    const hasOnlyRefusedFiles = this.local.copy.pending.size === 0 && this.files?.areAllRefused
+    return this.local.saved === 'edge' || hasOnlyRefusedFiles === true
+  }
+
+  get isClosing(): boolean {
+    return this.#closing !== undefined
+  }
+
+  // ---- calls ------------------------------------------------------------------------------------
+
+  /** Runs the work between two of the machine's procedures, so that it never sees a page half read. */
+  runAlone<Result>(work: () => Promise<Result>): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      this.dispatch({ kind: 'runAlone', work: () => work().then(resolve, reject) })
     })
   }
 
-  #createLiveFrames(): LiveFrames {
-    const { membership, storedCopy, logSync, presenceSync, peers } = this
-    return new LiveFrames({
-      ...this.#ports,
-      membership,
-      storedCopy,
-      logSync,
-      presenceSync,
-      peers,
-      appendSchedule: this.#appendSchedule,
-      enqueueOutgoing: (task) => this.#queues.send(task),
-      applyEdit: (update, sender) => this.#unloggedUpdates.applyLive(update, sender),
-      isClosing: () => this.#state !== 'open',
-      onChange: () => this.#onChange(),
+  /** Resolves once the pages that have arrived so far have been read. */
+  idle(): Promise<void> {
+    return this.runAlone(async () => {})
+  }
+
+  /**
+   * Runs the work under the timeout and the signal of `options`, which it gets back for its own
+   * steps. `what` names the call in errors. It also ends when `closed` aborts.
+   */
+  async runCall<Result>(
+    what: string,
+    work: (stepOptions: CallOptions & { signal: AbortSignal }) => Promise<Result>,
+    options: CallOptions = {},
+    closed = this.host.signal,
+  ): Promise<Result> {
+    checkOptions(what, options, ['timeoutMs', 'signal'])
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
+
+    const timeoutError = () => {
+      const cause = this.connectionError
+      const problem = `${what} did not finish in ${timeoutMs} ms${cause ? `: ${cause.message}` : ''}`
+      return new WaypostError('timeout', problem, { cause, hint: cause?.hint })
+    }
+
+    const limits = { timeoutMs, signal, closed, timeoutError }
+    return within(what, limits, (callSignal) => work({ ...options, signal: callSignal }))
+  }
+
+  /** Resolves as soon as the condition holds. It is checked now and after every change of status. */
+  async until(what: string, condition: () => unknown, options?: CallOptions): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const stopChecking = this.#watchStatus(() => condition() && resolve())
+
+    await this.runCall(what, () => promise, options).finally(stopChecking)
+  }
+
+  #watchStatus(check: () => unknown): () => void {
+    check()
+    return this.events.add('status', check)
+  }
+
+  /** Like `syncEdits`, but also waits for the files that are queued on this device. */
+  sync(options?: CallOptions): Promise<void> {
+    return this.syncEdits(options, async (signal) => {
+      if (this.local.hasQueuedFiles) {
+        await (await this.loadFiles()).flush(signal)
+      }
     })
   }
+
+  /**
+   * Resolves once we have read what the edge has now, and have found our edits so far in the log.
+   * It rejects as soon as the document cannot sync. `afterwards` runs under the same timeout.
+   */
+  async syncEdits(options?: CallOptions, afterwards?: (signal: AbortSignal) => Promise<void>) {
+    const failed = new AbortController()
+    const stopChecking = this.#watchStatus(() => {
+      if (this.status.syncError !== undefined) {
+        failed.abort(this.status.syncError)
+      }
+    })
+
+    const work = async ({ signal }: { signal: AbortSignal }) => {
+      await this.#waitUntilLogged(signal)
+      await afterwards?.(signal)
+    }
+
+    const closed = AbortSignal.any([failed.signal, this.signal])
+    await this.runCall('sync', work, options, closed).finally(stopChecking)
+
+    // Even the edge's copy may be out of reach now, because its keys were on this device.
+    if (this.local.copy.store?.isEvicted()) {
+      throw this.host.error
+    }
+  }
+
+  async #waitUntilLogged(signal: AbortSignal): Promise<void> {
+    // The caller may be a Yjs observer, which runs before Yjs reports the edit to us.
+    await Promise.resolve()
+
+    const { copy } = this.local
+    const edits = new Coverage()
+    this.#addPendingEditsTo(edits)
+    this.#awaitedEdits.add(edits)
+
+    // Searching the log is expensive, and needless if nothing is pending. The exception is a frozen
+    // copy, which has dropped its pending edits unsent.
+    const areEditsLogged = () =>
+      (copy.pending.size === 0 && !copy.isFrozen) || copy.coverage.contains(edits)
+
+    await this.#waitForCall('sync', { areEditsLogged }, signal).finally(() =>
+      this.#awaitedEdits.delete(edits),
+    )
+  }
+
+  /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
+  async changeRoster(what: string, build: RosterCall['build'], options?: CallOptions): Promise<void> {
+    if (this.status.role === undefined) {
+      throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
+        hint: 'Ask an admin for a new invitation.',
+      })
+    }
+
+    await this.runCall(what, ({ signal }) => this.#waitForCall('changeRoster', { build }, signal), options)
+  }
+
+  async #waitForCall(kind: 'sync' | 'changeRoster', task: SyncCall | RosterCall, signal: AbortSignal) {
+    const { promise, ...waiting } = Promise.withResolvers<void>()
+    const call = { ...task, ...waiting }
+
+    this.dispatch({ kind, call } as SyncInput)
+    await orAborted(promise, signal).finally(() => this.dispatch({ kind: 'cancel', call }))
+  }
+
+  // ---- closing ----------------------------------------------------------------------------------
+
+  /** Tries to save the remaining edits, and closes. Afterwards, see `local.hasEditsAtRisk`. */
+  close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    await this.#saveBeforeClosing()
+
+    // If the device's storage hangs, `saved` stays `memory`.
+    const stored = this.local.close()
+    const left = this.live.close().then(() => this.dispatch({ kind: 'close' }))
+    await withDeadline(Promise.all([stored, left]), LONG_WAIT_MS, () => {})
+
+    this.#lifetime.abort(new WaypostError('closed', 'this document is closed'))
+  }
+
+  /** The more there is to lose, the longer this waits. */
+  async #saveBeforeClosing(): Promise<void> {
+    const { local } = this
+
+    // We wait for the edge only if it is connected, or if the user has the document open and no
+    // attempt to connect has failed.
+    const isStillConnecting = this.isOpenedByApplication && this.connectionError === undefined
+    await Promise.all([
+      this.status.isSynced || isStillConnecting ? this.#trySending(SHORT_WAIT_MS) : undefined,
+      withDeadline(local.copy.commit(), SHORT_WAIT_MS, () => {}),
+    ])
+
+    // A client that was closed by an error, such as a sign-out, has lost its access to the edge.
+    if (this.host.error !== undefined) {
+      return
+    }
+
+    // If closing cancelled the upload of a checkpoint, a document whose writers only open it briefly
+    // would never be compacted.
+    const deadlineMs = nowMs() + LONG_WAIT_MS
+    const compacted = Promise.withResolvers<void>()
+    const stopChecking = this.#watchStatus(() => this.status.isCompacting || compacted.resolve())
+    await withDeadline(compacted.promise, LONG_WAIT_MS, () => {}).finally(stopChecking)
+
+    if (this.isOpenedByApplication && local.hasEditsAtRisk) {
+      await this.#trySending(Math.max(1, deadlineMs - nowMs()))
+    }
+  }
+
+  /** Tries to send what the edge lacks, including the edits that the user makes in the meantime. */
+  async #trySending(timeoutMs: number): Promise<void> {
+    if (this.local.copy.pending.size === 0 && !this.status.isChangingRoster) {
+      return
+    }
+
+    const sendLaterEdits = async (signal: AbortSignal) => {
+      while (this.local.hasUnsentEdits) {
+        await this.#waitUntilLogged(signal)
+      }
+    }
+
+    // The status keeps the reason of a failure, and the owner reports it if edits are at risk.
+    await this.syncEdits({ timeoutMs }, sendLaterEdits).catch(() => {})
+  }
+}
+
+function emptyUnless(row: LogRow, isUsable: (update: Uint8Array) => boolean): LogRow {
+  return isUsable(row.update) ? row : { ...row, update: NO_BYTES }
 }

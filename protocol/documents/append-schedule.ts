@@ -1,9 +1,7 @@
-// Decides when a writer appends an entry to a document's *log*, which stores its edits at the edge,
-// and whose edits that entry contains. Every entry costs a 3.3 kB signature and a row of storage,
-// however little it contains. client/documents/edit-writer.ts does the appending.
+// Decides when a writer appends an entry to the log, and whose edits that entry contains. Every
+// entry costs a 3.3 kB signature and a row of storage, however little it contains.
 //
-// Each edit is first sent *live*, which means that it is relayed to the other clients but not
-// stored. A writer batches its own edits for the log. It also keeps the live edits of other writers
+// A writer batches its own edits for the log. It also keeps the live edits of other writers
 // until it sees them in the log. It *takes over* these edits, and appends them, in two cases:
 //
 // - In a crowded document, each entry *carries* everybody's edits. The author of the newest entry
@@ -16,10 +14,9 @@
 import { NEVER } from '../core/base/units.ts'
 import { DailyAllowances } from './daily-allowances.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, DOCUMENT_RETRY_MS } from './limits.ts'
-import { isInNextEntry, takeOverEdits, type WaitingEdit } from './waiting-edit.ts'
 
-/** The delay before the first edit after a pause is appended. */
-const APPEND_DELAY_MS = 300
+/** Even an edit that is due waits this long, so that the next few can share its entry. */
+export const APPEND_DELAY_MS = 300
 /** A writer's edits within this period are batched into one entry. */
 const APPEND_PERIOD_MS = 5_000
 /** With fewer clients, sharing entries saves too little to justify the wait for a leader. */
@@ -33,6 +30,22 @@ const LONG_AGO_MS = 0
 /** As the deadline for `takeOverEdits`, this selects even the edits that are not overdue. */
 const ALL_EDITS = Number.POSITIVE_INFINITY
 
+/** A pending edit, as far as the schedule is concerned. */
+export interface WaitingEdit {
+  readonly update: Uint8Array
+
+  /** When the edit was relayed to the other clients. Undefined if they have not seen it. */
+  readonly sentLiveAtMs?: number | undefined
+
+  /** Set while we leave another writer's edit to its author, until this time. */
+  adoptAtMs?: number | undefined
+}
+
+/** True for the writer's own edits, and for those that it has taken over. */
+export function isInNextEntry({ adoptAtMs }: WaitingEdit): boolean {
+  return adoptAtMs === undefined
+}
+
 export class AppendSchedule {
   /**
    * Each entry uses up our storage budget. So there are daily limits on the bytes that we carry,
@@ -40,7 +53,7 @@ export class AppendSchedule {
    */
   readonly allowances = new DailyAllowances()
   /** The edits that are not in the log yet: ours, and the live edits of other writers. */
-  readonly #edits: ReadonlyMap<string, WaitingEdit>
+  readonly #edits: ReadonlySet<WaitingEdit>
   readonly #jitter: number
   #isCrowded = false
   #isLeader = false
@@ -50,7 +63,7 @@ export class AppendSchedule {
   #pausedUntilMs = 0
 
   /** `jitter` is a random number from 0 to 1, which keeps writers from acting at the same time. */
-  constructor(edits: ReadonlyMap<string, WaitingEdit>, jitter: number) {
+  constructor(edits: ReadonlySet<WaitingEdit>, jitter: number) {
     this.#edits = edits
     this.#jitter = jitter
   }
@@ -91,7 +104,7 @@ export class AppendSchedule {
     let oldestSentAtMs = NEVER
     let firstAdoptionAtMs = NEVER
 
-    for (const edit of this.#edits.values()) {
+    for (const edit of this.#edits) {
       if (isInNextEntry(edit)) {
         oldestSentAtMs = Math.min(oldestSentAtMs, edit.sentLiveAtMs ?? LONG_AGO_MS)
       } else {
@@ -104,19 +117,19 @@ export class AppendSchedule {
 
   /** Chooses the edits of other writers for the entry that is about to be appended. */
   fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
-    const edits = [...this.#edits.values()]
+    const edits = [...this.#edits]
     const shouldCarry = this.#isCrowded && this.allowances.mayCarry && edits.some(isInNextEntry)
 
     if (shouldCarry) {
-      const carried = takeOverEdits(edits, ALL_EDITS)
-      this.allowances.recordCarried(carried.bytes)
+      const carriedBytes = takeOverEdits(edits, ALL_EDITS)
+      this.allowances.recordCarried(carriedBytes)
       return
     }
 
     // We adopt only the edits that are overdue, unless the entry is urgent.
-    const adopted = takeOverEdits(edits, isUrgent ? ALL_EDITS : nowMs)
-    if (adopted.bytes > 0) {
-      this.allowances.recordAdopted(adopted.bytes)
+    const adoptedBytes = takeOverEdits(edits, isUrgent ? ALL_EDITS : nowMs)
+    if (adoptedBytes > 0) {
+      this.allowances.recordAdopted(adoptedBytes)
     }
   }
 
@@ -151,7 +164,7 @@ export class AppendSchedule {
    */
   canAfford(update: Uint8Array, nowMs: number): boolean {
     let bytes = update.length
-    for (const edit of this.#edits.values()) {
+    for (const edit of this.#edits) {
       if (!isInNextEntry(edit)) {
         bytes += edit.update.length
       }
@@ -181,14 +194,19 @@ export class AppendSchedule {
    * peers send us directly while we are offline.
    */
   adoptOverdue(nowMs: number): void {
-    takeOverEdits(this.#edits.values(), nowMs)
+    takeOverEdits(this.#edits, nowMs)
   }
 }
 
-/**
- * The caller sets its timer no earlier than this, even if `nextAppendAtMs` is past, so that the
- * next few edits can share the entry.
- */
-export function earliestAppendAtMs(nowMs: number): number {
-  return nowMs + APPEND_DELAY_MS
+/** Takes the other writers' edits that are due by then into our next entry. Returns their size. */
+function takeOverEdits(edits: Iterable<WaitingEdit>, dueByMs: number): number {
+  let bytes = 0
+  for (const edit of edits) {
+    if (edit.adoptAtMs !== undefined && edit.adoptAtMs <= dueByMs) {
+      edit.adoptAtMs = undefined
+      bytes += edit.update.length
+    }
+  }
+
+  return bytes
 }

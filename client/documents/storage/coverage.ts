@@ -1,12 +1,8 @@
 // Tracks which insertions and deletions a set of Yjs updates contains. This is how a device finds
 // out that the log has one of its pending edits, whoever has appended it.
-//
-// Yjs names each piece of content by the id of the client that inserted it, and by a *clock*, which
-// counts that client's insertions. A set of updates is therefore a set of clock ranges.
 
-import * as Y from 'yjs'
-import { firstIndex } from '../../protocol/core/base/binary-search.ts'
-import { decodeUpdate } from './updates.ts'
+import { firstIndex } from '../../../protocol/core/base/binary-search.ts'
+import { encodeStateVector, visitRanges } from '../yjs.ts'
 
 /** The Yjs clocks from `from` up to, but not including, `to`. */
 interface ClockRange {
@@ -23,26 +19,13 @@ export class Coverage {
 
   /** Returns undefined if the update is malformed. */
   static fromUpdate(update: Uint8Array): Coverage | undefined {
-    const decoded = decodeUpdate(update)
-    if (decoded === undefined) {
-      return undefined
-    }
-
     const coverage = new Coverage()
-    for (const struct of decoded.structs) {
-      if (!(struct instanceof Y.Skip)) {
-        const { client, clock } = struct.id
-        addRange(coverage.#insertions, client, { from: clock, to: clock + struct.length })
-      }
-    }
+    const isWellFormed = visitRanges(update, (kind, client, from, length) => {
+      const ranges = kind === 'insertions' ? coverage.#insertions : coverage.#deletions
+      addRange(ranges, client, { from, to: from + length })
+    })
 
-    for (const [client, deletions] of decoded.ds.clients) {
-      for (const { clock, len } of deletions) {
-        addRange(coverage.#deletions, client, { from: clock, to: clock + len })
-      }
-    }
-
-    return coverage
+    return isWellFormed ? coverage : undefined
   }
 
   /** A Yjs state vector that covers each client's insertions up to the first gap. */
@@ -54,7 +37,7 @@ export class Coverage {
       }
     }
 
-    return Y.encodeStateVector(clocks)
+    return encodeStateVector(clocks)
   }
 
   add(other: Coverage | undefined): this {
