@@ -63,8 +63,7 @@ export interface AttachmentDownloadOptions extends AttachmentTransferOptions {
 export interface Attachments {
   /**
    * Encrypts a file and stores it at the edge, where it expires like mail. Resolves to its
-   * reference once the edge has all of it. A mail history needs no such call: pass the file itself
-   * to `history.send()`.
+   * reference once the edge has all of it.
    *
    * @throws {WaypostError} `quota` if the budget of attachments cannot cover the file, `too-large`
    * above 256 MiB, `not-allowed` if the token lacks the right `mail`, or `edge-unreachable` if this

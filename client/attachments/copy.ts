@@ -14,8 +14,6 @@ import { budgetCheck, chunkUpload, uploadedFraction } from './requests.ts'
 import type { ReferenceAddress } from './sealing.ts'
 
 interface CopyOptions extends AttachmentTransferOptions {
-  /** If the file is someone else's, the storage that its sender's other files take. */
-  readonly senderBytes: number | undefined
   readonly signal: AbortSignal
 }
 
@@ -27,7 +25,7 @@ export async function copyIntoDocument(
   host: FeatureHost,
   source: ParsedReference,
   document: OwningDocument,
-  { signal, onProgress, senderBytes }: CopyOptions,
+  { signal, onProgress }: CopyOptions,
 ): Promise<ReferenceAddress> {
   const { size } = source
   if (size > DOWNLOAD_BYTES_DEFAULT) {
@@ -38,7 +36,7 @@ export async function copyIntoDocument(
 
   // We ask first, so that we do not download a file that the edge then refuses to store.
   const address = toAddress(await deriveCopyId(host, source), document)
-  const target = { address, size, senderBytes, signal }
+  const target = { address, size, signal }
   await sendChange(host, budgetCheck(target), document)
 
   const reader = await ChunkReader.open(host, source, { onProgress: undefined, usesCache: false })

@@ -53,8 +53,8 @@ export type {
   AttachmentUploadOptions,
 } from './api.ts'
 export type { OwningDocument } from './owning-document.ts'
-export { FileSealer } from './sealing.ts'
-export { type QueueEntry, UploadQueue } from './upload-queue.ts'
+export type { FileSealer } from './sealing.ts'
+export { type QueuedFile, UploadQueue } from './upload-queue.ts'
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
@@ -244,16 +244,12 @@ export async function remove(
   )
 }
 
-/**
- * Restores an attachment that was detached from this document, or copies one from elsewhere. Only a
- * mail history passes `senderBytes`, which charges the copy to the budget for received files.
- */
+/** Restores an attachment that was detached from this document, or copies one from elsewhere. */
 export async function attachReference(
   waypost: Waypost,
   attachment: Attachment,
   options: AttachmentTransferOptions = {},
   document: OwningDocument,
-  senderBytes?: number,
 ): Promise<Attachment> {
   checkOptions('attach', options, TRANSFER_OPTIONS)
 
@@ -270,8 +266,7 @@ export async function attachReference(
     }
 
     const { name, type, size, key, hash } = attachment
-    const copyOptions = { ...options, senderBytes, signal }
-    const address = await copyIntoDocument(host, reference, document, copyOptions)
+    const address = await copyIntoDocument(host, reference, document, { ...options, signal })
     return { name, type, size, ...address, key, hash }
   })
 }

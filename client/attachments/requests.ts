@@ -102,25 +102,19 @@ interface UploadTarget {
   readonly signal: AbortSignal
   readonly size: number
   readonly ttlMs?: number | undefined
-  /** If the file is someone else's, the storage that its sender's other files take. */
-  readonly senderBytes?: number | undefined
   /** True if the caller queues the file on this device when the edge is out of reach. */
   readonly canQueue?: boolean
 }
 
 /** Returns the request that uploads one chunk. The edge expects the last chunk of a file first. */
 export function chunkUpload(
-  { address, size, ttlMs, senderBytes, canQueue, signal }: UploadTarget,
+  { address, size, ttlMs, canQueue, signal }: UploadTarget,
   index: number,
   sealed: Uint8Array,
 ): AttachmentRequest {
   const query: Record<string, string> = { size: `${size}` }
   if (ttlMs !== undefined) {
     query.ttlMs = `${Math.ceil(ttlMs)}`
-  }
-
-  if (senderBytes !== undefined) {
-    query.senderBytes = `${senderBytes}`
   }
 
   // Only an upload's first request fails when we are offline. The later ones wait out an outage,
@@ -204,7 +198,7 @@ function throwUnlessWaiting({ failsWhen }: AttachmentRequest): void {
   // We ask the browser only after an attempt, because a local edge needs no network.
   if (failsWhen === 'offline' && globalThis.navigator?.onLine === false) {
     throw new WaypostError('edge-unreachable', 'this device is offline', {
-      hint: 'Try again when it is online. With a persistent identity, `attach()` and `history.send()` queue files of up to 64 MiB.',
+      hint: 'Try again when it is online. With a persistent identity, `attach()` queues files of up to 64 MiB.',
     })
   }
 }

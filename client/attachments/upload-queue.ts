@@ -2,14 +2,11 @@
 // reload. A file is encrypted when it is added, so its reference is known before the upload, and
 // this device can already download it.
 //
-// An *entry* is a group of files with a *note*, in which the queue's owner says what they are for.
-// Each mail history and each document has a queue, which all tabs of a device share.
+// Each document has a queue, which all tabs of a device share.
 
 import { chunkCount } from '../../protocol/attachments/layout.ts'
-import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import {
   DETACHED_FILE_MARK,
@@ -27,18 +24,19 @@ import { type OwningDocument, sendChange } from './owning-document.ts'
 import { chunkUpload } from './requests.ts'
 import type { FileSealer } from './sealing.ts'
 
-export interface QueueEntry<Note> {
+export interface QueuedFile {
+  /** The end of its storage key. It changes when the file is detached. */
   readonly id: string
-  readonly attachments: readonly Attachment[]
-  readonly note: Note
+  readonly attachment: Attachment
+  /** True if the file's content is gone, and only its removal is left to be sent. */
+  readonly isDetached: boolean
 }
 
-const ENTRY_ID_BYTES = 16
-
 // Our CBOR functions work on a sequence of values. 'message' names the value in error messages.
-const encodeEntry = (entry: QueueEntry<unknown>) => encodeCbor([entry], 'message')
-const decodeEntry = <Note>(bytes: Uint8Array) => decodeCbor(bytes)[0] as QueueEntry<Note>
+const encodeEntry = (entry: QueuedFile) => encodeCbor([entry], 'message')
+const decodeEntry = (bytes: Uint8Array) => decodeCbor(bytes)[0] as QueuedFile
 
+const queueFolder = (documentId: string) => `${QUEUED_FILES_FOLDER}${documentId}/`
 const chunkKey = (attachmentId: string, index: number) => `queued-chunks/${attachmentId}/${index}`
 
 /**
@@ -65,170 +63,121 @@ export async function isDetachedHere(
     return false
   }
 
-  const stored = await storage.list(`${QUEUED_FILES_FOLDER}${document}/`)
-  const detached = stored
-    .map(([, bytes]) => decodeEntry(bytes))
-    .filter((entry) => entry.id.startsWith(DETACHED_FILE_MARK))
-    .flatMap((entry) => entry.attachments)
-
-  return detached.some((attachment) => attachment.id === id)
+  return (await storage.get(queueFolder(document) + DETACHED_FILE_MARK + id)) !== undefined
 }
 
-export class UploadQueue<Note> {
+export class UploadQueue {
   readonly #host: FeatureHost
   readonly #folder: string
-  readonly #document: OwningDocument | undefined
 
-  /**
-   * `folder` must be inside one that `signOut()` searches for unsent work. Without a `document`,
-   * the files become attachments that expire as late as possible.
-   */
-  constructor(waypost: Waypost, folder: string, document?: OwningDocument) {
+  constructor(waypost: Waypost, documentId: string) {
     this.#host = getFeatureHost(waypost, 'attachments')
-    this.#folder = folder
-    this.#document = document
+    this.#folder = queueFolder(documentId)
   }
 
-  /** Stores the files and the note in one commit. `createNote` gets each file's reference. */
-  async add(
-    sealers: readonly FileSealer[],
-    createNote: (references: ReadonlyMap<Blob, Attachment>) => Note | Promise<Note>,
-  ): Promise<QueueEntry<Note>> {
-    const { suite, storage } = this.#host
+  /** Stores the whole file in one commit. */
+  async add(sealer: FileSealer): Promise<QueuedFile> {
+    const { id } = sealer.address
     const changes = new Map<string, Uint8Array>()
-    const references = new Map<Blob, Attachment>()
+    const attachment = await sealer.seal((index, sealed) =>
+      changes.set(chunkKey(id, index), sealed),
+    )
 
-    for (const sealer of sealers) {
-      const addChunk = (index: number, sealed: Uint8Array) =>
-        changes.set(chunkKey(sealer.address.id, index), sealed)
-
-      references.set(sealer.file, await sealer.seal(addChunk))
-    }
-
-    const attachments = [...references.values()]
-    const entryId = toBase64url(suite.random(ENTRY_ID_BYTES))
-    const entry = { id: entryId, attachments, note: await createNote(references) }
-    changes.set(this.#folder + entryId, encodeEntry(entry))
-    await storage.commit(changes)
+    const entry = { id, attachment, isDetached: false }
+    changes.set(this.#folder + id, encodeEntry(entry))
+    await this.#host.storage.commit(changes)
 
     return entry
   }
 
-  /** Resolves to the entries in no particular order. */
-  async list(): Promise<QueueEntry<Note>[]> {
+  /** Resolves to the files in no particular order. */
+  async list(): Promise<QueuedFile[]> {
     const stored = await this.#host.storage.list(this.#folder)
-    return stored.map(([, bytes]) => decodeEntry<Note>(bytes))
+    return stored.map(([, bytes]) => decodeEntry(bytes))
   }
 
-  /**
-   * Uploads the entry's files. It is safe to repeat, because the edge ignores a chunk that it
-   * already has. `onProgress` gets 0 at the start, and is then called after each chunk.
-   */
+  /** It is safe to repeat an upload, because the edge ignores a chunk that it already has. */
   async upload(
-    { attachments }: QueueEntry<Note>,
+    { attachment }: QueuedFile,
+    document: OwningDocument,
     signal: AbortSignal,
-    onProgress: (fraction: number) => void,
+    onChunkSent: () => void,
   ): Promise<void> {
-    const totalChunks = attachments.reduce((sum, { size }) => sum + chunkCount(size), 0)
-    const resumePoints = getResumePoints(this.#host)
-    let chunksUpToFileEnd = 0
+    const host = this.#host
+    const { id, size } = attachment
+    const resumePoints = getResumePoints(host)
 
-    onProgress(0)
-    for (const attachment of attachments) {
-      chunksUpToFileEnd += chunkCount(attachment.size)
-      const onSent = (index: number) => onProgress((chunksUpToFileEnd - index) / totalChunks)
-      const uploadFile = () =>
-        withinLimits(this.#host, 'upload', { signal }, (limitedSignal) =>
-          this.#uploadFile(attachment, limitedSignal, onSent),
-        )
+    const sendChunks = async (limitedSignal: AbortSignal) => {
+      const target = { address: attachment, size, signal: limitedSignal }
 
-      try {
-        await uploadFile()
-      } catch (error) {
-        // The edge deletes an unfinished upload after a day, so we may have to start again.
-        const mustRestart = hasErrorCode(error, 'not-found') && resumePoints.delete(attachment.id)
-        if (!mustRestart) {
-          throw error
+      // The edge expects the last chunk of a file first.
+      for (let index = resumePoints.get(id) ?? chunkCount(size) - 1; index >= 0; index--) {
+        resumePoints.set(id, index)
+
+        const sealed = await readQueuedChunk(host.storage, id, index)
+        if (sealed === undefined) {
+          throw new WaypostError('damaged', 'this device has lost a file before its upload', {
+            hint: 'Attach the file again.',
+          })
         }
 
-        await uploadFile()
+        await sendChange(host, chunkUpload(target, index, sealed), document)
+        onChunkSent()
       }
+    }
+
+    try {
+      await withinLimits(host, 'upload', { signal }, sendChunks)
+    } catch (error) {
+      // The edge deletes an unfinished upload after a day, so we may have to start again.
+      const mustRestart = hasErrorCode(error, 'not-found') && resumePoints.delete(id)
+      if (!mustRestart) {
+        throw error
+      }
+
+      await withinLimits(host, 'upload', { signal }, sendChunks)
     }
   }
 
   /**
-   * Deletes the copies that downloads have made of the entry's files. Call this before removing the
-   * entry, because the cache knows a chunk only by the hash of its content.
+   * Deletes the copy that a download has made of the file. Call this before removing the file,
+   * because the cache knows a chunk only by the hash of its content.
    */
-  async evictFromCache({ attachments }: QueueEntry<Note>): Promise<void> {
+  async evictFromCache({ attachment }: QueuedFile): Promise<void> {
     const { suite, storage } = this.#host
     const hashes: Uint8Array[] = []
 
-    for (const { id, size } of attachments) {
-      for (let index = 0; index < chunkCount(size); index++) {
-        const sealed = await readQueuedChunk(storage, id, index)
-        if (sealed !== undefined) {
-          hashes.push(await suite.hash.sha256(sealed))
-        }
+    for (let index = 0; index < chunkCount(attachment.size); index++) {
+      const sealed = await readQueuedChunk(storage, attachment.id, index)
+      if (sealed !== undefined) {
+        hashes.push(await suite.hash.sha256(sealed))
       }
     }
 
     await evictChunks(storage, hashes)
   }
 
-  remove(entry: QueueEntry<Note>): Promise<void> {
+  remove(entry: QueuedFile): Promise<void> {
     return this.#host.storage.commit(this.#prepareRemoval(entry))
   }
 
-  /**
-   * Removes the entry and its files, and adds one that has only their references and this note. Its
-   * id starts with `mark`, so that it can be recognized by its storage key alone.
-   */
-  replaceWithNote(entry: QueueEntry<Note>, note: Note, mark: string): Promise<void> {
-    const { suite, storage } = this.#host
-    const id = mark + toBase64url(suite.random(ENTRY_ID_BYTES))
+  /** Deletes the file's content, and keeps its reference under a key that `signOut()` recognizes. */
+  markDetached(entry: QueuedFile): Promise<void> {
+    const id = DETACHED_FILE_MARK + entry.attachment.id
     const changes = this.#prepareRemoval(entry)
-    changes.set(this.#folder + id, encodeEntry({ ...entry, id, note }))
+    changes.set(this.#folder + id, encodeEntry({ ...entry, id, isDetached: true }))
 
-    return storage.commit(changes)
+    return this.#host.storage.commit(changes)
   }
 
-  #prepareRemoval({ id, attachments }: QueueEntry<Note>): Map<string, Uint8Array | undefined> {
-    const deletions = new Map([[this.#folder + id, undefined]])
-    for (const attachment of attachments) {
-      getResumePoints(this.#host).delete(attachment.id)
+  #prepareRemoval({ id, attachment }: QueuedFile): Map<string, Uint8Array | undefined> {
+    getResumePoints(this.#host).delete(attachment.id)
 
-      for (let index = 0; index < chunkCount(attachment.size); index++) {
-        deletions.set(chunkKey(attachment.id, index), undefined)
-      }
+    const deletions = new Map([[this.#folder + id, undefined]])
+    for (let index = 0; index < chunkCount(attachment.size); index++) {
+      deletions.set(chunkKey(attachment.id, index), undefined)
     }
 
     return deletions
-  }
-
-  async #uploadFile(
-    attachment: Attachment,
-    signal: AbortSignal,
-    onSent: (index: number) => void,
-  ): Promise<void> {
-    const { id, size } = attachment
-    const ttlMs = this.#document === undefined ? ATTACHMENT_TTL_MAX_MS : undefined
-    const target = { address: attachment, size, ttlMs, signal }
-    const resumePoints = getResumePoints(this.#host)
-
-    // The edge expects the last chunk of a file first.
-    for (let index = resumePoints.get(id) ?? chunkCount(size) - 1; index >= 0; index--) {
-      resumePoints.set(id, index)
-
-      const sealed = await readQueuedChunk(this.#host.storage, id, index)
-      if (sealed === undefined) {
-        throw new WaypostError('damaged', 'this device has lost a file before its upload', {
-          hint: 'Send the file again.',
-        })
-      }
-
-      await sendChange(this.#host, chunkUpload(target, index, sealed), this.#document)
-      onSent(index)
-    }
   }
 }

@@ -21,10 +21,7 @@ import { parseTarget } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { parseUrl } from './document-url.ts'
 import { findAccess } from './find-access.ts'
-import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { FOLDERS, MARK } from './storage-keys.ts'
-import type { OpenedDocument } from './sync-engine.ts'
 
 export { applyLaterCall, findDocument, startSyncing } from './start-syncing.ts'
 
@@ -99,23 +96,6 @@ export async function undeleteDocument(
     const found = await findAccess(host, target)
     await undelete(OpenDocuments.of(host), found, { ...options, signal })
   })
-}
-
-export async function startMailHistory<Content, Input>(
-  opened: OpenedDocument,
-  name: string,
-  { schema }: MailHistoryOptions<Content>,
-): Promise<MailHistory<Content, Input>> {
-  const { host } = opened.engine.registry
-  const channel = host.waypost.channel<unknown>(name, schema && { schema })
-  const { DocumentHistory } = await loadCode(() => import('./history/document-history.ts'))
-
-  // With this mark, `signOut()` describes unsent edits as conversations rather than as a document.
-  host.storage
-    .commit(new Map([[FOLDERS.history + opened.engine.document.id, MARK]]))
-    .catch(host.report.failure('marking a mail history'))
-
-  return new DocumentHistory<Content>(host, opened, { name, channel, schema })
 }
 
 /** Moves the user's documents to the identity that replaces the current one. */

@@ -5,19 +5,8 @@
 // that code and for the client against a call's timeout, and returns the options with the time
 // left.
 
-import {
-  type CallOptions,
-  type ChannelName,
-  checkOptions,
-  type DeclaredMessage,
-  type DeclaredPresence,
-  type Fields,
-  type NameArgument,
-  type ReadyRoom,
-  type Room,
-  type Waypost,
-} from '../core/index.ts'
-import { getClientHandle, missingFeatureError } from '../core/internals.ts'
+import type { CallOptions, DeclaredPresence, Room, Waypost } from '../core/index.ts'
+import { getClientHandle } from '../core/internals.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -27,15 +16,8 @@ import type {
   PrivateDocumentOptions,
   RoomDocument,
 } from './api.ts'
-import {
-  createPrivateDocument,
-  createRoomDocument,
-  getApplicationDocument,
-} from './document-api.ts'
-import type { Game, GameMove, GameOptions } from './game/api.ts'
-import type { Rules } from './game/table.ts'
-import type { MailHistory, MailHistoryOptions, SchemaInput } from './history/api.ts'
-import { loadCalls, loadGame, preloadCalls, waitUntilReady, waitWithin } from './load.ts'
+import { createPrivateDocument, createRoomDocument } from './document-api.ts'
+import { loadCalls, preloadCalls, waitUntilReady, waitWithin } from './load.ts'
 
 export type {
   DocumentEvents,
@@ -61,23 +43,6 @@ export type {
 } from './api.ts'
 export { getAwareness } from './awareness.ts'
 export { fields } from './fields.ts'
-export type {
-  Frozen,
-  Game,
-  GameMove,
-  GameMoveInfo,
-  GameOptions,
-  GamePublishOptions,
-  GameSeat,
-} from './game/api.ts'
-export type {
-  HistoryMessage,
-  MailHistory,
-  MailHistoryEvents,
-  MailHistoryOptions,
-  OutgoingContent,
-  SchemaInput,
-} from './history/api.ts'
 export { hostMap } from './host-map.ts'
 
 if (typeof location !== 'undefined') {
@@ -129,33 +94,6 @@ export function openPrivateDocument(
 ): PrivateDocument {
   getClientHandle(waypost, 'openPrivateDocument') // Throws unless this is a client.
   return createPrivateDocument(waypost, nameOrUrl, options)
-}
-
-/**
- * Joins the room's game, and resolves once its state is up to date. The room's host runs all moves,
- * and keeps the state in the room's document, so that late joiners and the next host have it. Any
- * peer can become the host, so everyone in the room must call this.
- *
- * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
- * @example
- * const game = await joinGame(room, {
- *   initial: () => ({ winner: '' }),
- *   moves: { buzz: (state, _, { player }) => (state.winner ||= player) },
- * })
- * game.on('change', () => console.log(game.state.winner))
- * await game.move('buzz')
- */
-export function joinGame<
-  State extends object,
-  Moves extends Record<string, GameMove<State, Presence>>,
-  Presence extends object = DeclaredPresence,
->(
-  room: Room<Presence>,
-  options: GameOptions<State, Moves, Presence>,
-): Promise<Game<State, Moves, Presence>>
-export async function joinGame(room: Room<Fields>, options: Rules): Promise<unknown> {
-  const { result: game, remaining } = await waitWithin('joinGame', room, options, loadGame)
-  return game.startGame(room as ReadyRoom<Fields>, remaining, () => openDocument(room))
 }
 
 /**
@@ -257,50 +195,4 @@ export async function undeleteDocument(
     loadCalls,
   )
   return calls.undeleteDocument(waypost, nameOrUrl, remaining)
-}
-
-/**
- * Opens the mail channel of this name with a history, which a private document keeps the same on
- * all of the user's devices.
- *
- * Call `openMail()` first. The history has no forward secrecy: whoever gets the user's keys can
- * read all of it. It grows until you delete messages.
- *
- * @example
- * const history = await openMailHistory<string>(waypost, 'dm')
- * history.on('change', () => console.log(history.messages))
- * await history.send('Lunch?', { to: { userId: 'bob' } })
- */
-export async function openMailHistory<
-  Content = unknown,
-  Name extends ChannelName = never,
-  Validator = unknown,
->(
-  waypost: Waypost,
-  name: NameArgument<Name>,
-  options: MailHistoryOptions<DeclaredMessage<Name, Content>, Validator> = {},
-): Promise<
-  MailHistory<
-    DeclaredMessage<Name, Content>,
-    SchemaInput<Validator, DeclaredMessage<Name, Content>>
-  >
-> {
-  checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-  if (!getClientHandle(waypost, 'openMailHistory').features.has('mail')) {
-    throw missingFeatureError('openMailHistory', 'mail')
-  }
-
-  // A history needs only its engine, and not its content, so that it also opens offline.
-  const handle = openPrivateDocument(waypost, `waypost/mail-history/${name}`, { listed: false })
-  const { whenAdmitted } = getApplicationDocument(handle, 'openMailHistory')
-  const load = () => Promise.all([loadCalls(), whenAdmitted])
-
-  try {
-    const { result } = await waitWithin('openMailHistory', waypost, options, load)
-    const [calls, engine] = result
-    return await calls.startMailHistory({ handle, engine }, name, options)
-  } catch (error) {
-    await handle.close()
-    throw error
-  }
 }

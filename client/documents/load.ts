@@ -7,7 +7,6 @@ import { withDownloadTimeout } from '../core/internals.ts'
 const PRELOAD_DELAY_MS = 500
 
 export const loadCalls = () => withDownloadTimeout(loadCode(() => import('./calls.ts')))
-export const loadGame = () => withDownloadTimeout(loadCode(() => import('./game/join-game.ts')))
 
 /** The site may be unreachable by the time of the application's first call. */
 export function preloadCalls(): void {

@@ -1,5 +1,5 @@
 // Implements a document's `attach()` and `detach()`, and uploads the files that were attached while
-// the edge was out of reach. Those wait in an upload queue on this device, as a mail history's do.
+// the edge was out of reach. Those wait in an upload queue on this device.
 //
 // A file leaves the queue only when the edge has it, or when the application gives it up. If the
 // edge refuses it or its upload keeps failing, it stays, and that becomes the document's `error`.
@@ -17,10 +17,9 @@ import type {
   AttachmentCallOptions,
   AttachmentTransferOptions,
   FileSealer,
-  QueueEntry,
+  QueuedFile,
 } from '../attachments/index.ts'
 import {
-  DETACHED_FILE_MARK,
   documentIdInKey,
   type FeatureHost,
   getFeatureHost,
@@ -41,10 +40,6 @@ import { queueFolder } from './storage-keys.ts'
 
 const ACTIVITY = 'uploading attached files'
 
-/** Each entry of a document's queue has one file, which is to be uploaded unless it is detached. */
-type Note = 'detached' | null
-type QueuedFile = QueueEntry<Note>
-
 interface Stall {
   readonly entryId: string
   readonly failureCount: number
@@ -53,8 +48,6 @@ interface Stall {
 }
 
 export const loadAttachments = () => loadCode(() => import('./attachments.ts'))
-
-const fileOf = ({ attachments }: QueuedFile) => attachments[0] as Attachment
 
 function queueStorage({ waypost }: FeatureHost): Storage {
   return getFeatureHost(waypost, 'attachments').storage
@@ -66,8 +59,8 @@ function isRefusal(error: unknown): error is WaypostError {
 }
 
 function uploadError(entry: QueuedFile, cause: WaypostError): WaypostError {
-  const { id, name } = fileOf(entry)
-  const isDetached = entry.note === 'detached'
+  const { id, name } = entry.attachment
+  const { isDetached } = entry
   const outcome = isDetached ? 'detached at the edge' : 'uploaded'
   const problem = `the file '${name}' was not ${outcome}: ${cause.message}`
   const hint = isDetached
@@ -89,7 +82,7 @@ async function listQueuedFiles(host: FeatureHost, documentId: string): Promise<Q
   }
 
   const { UploadQueue } = await loadAttachments()
-  return new UploadQueue<Note>(host.waypost, queueFolder(documentId)).list()
+  return new UploadQueue(host.waypost, documentId).list()
 }
 
 export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<string[]> {
@@ -100,7 +93,7 @@ export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<s
 export async function deleteQueuedFiles(host: FeatureHost, documentId: string): Promise<void> {
   for (const entry of await listQueuedFiles(host, documentId)) {
     const { UploadQueue } = await loadAttachments()
-    await new UploadQueue<Note>(host.waypost, queueFolder(documentId)).remove(entry)
+    await new UploadQueue(host.waypost, documentId).remove(entry)
   }
 }
 
@@ -254,7 +247,7 @@ export class QueuedFiles {
 
     if (!(file instanceof Blob)) {
       const entry = await this.#findEntry(file)
-      if (entry?.note === 'detached') {
+      if (entry?.isDetached) {
         throw new WaypostError('not-found', 'attach: the file was detached before its upload', {
           hint: 'Attach the file itself again.',
         })
@@ -302,7 +295,7 @@ export class QueuedFiles {
     for (const entry of await listQueuedFiles(this.#host, this.#document.id)) {
       // The application must have a way out of an error that never ends.
       const error = this.#refusals.get(entry.id) ?? this.#findStall(entry)?.error
-      const hasFailedToDetach = entry.note === 'detached' && error !== undefined
+      const hasFailedToDetach = entry.isDetached && error !== undefined
       const canTellEdge = this.#isWriter && !hasFailedToDetach
 
       await (canTellEdge ? this.#markDetached(entry) : this.#removeForGood(entry))
@@ -323,7 +316,7 @@ export class QueuedFiles {
 
   async #enqueue(sealer: FileSealer, signal: AbortSignal): Promise<Attachment> {
     const queue = await this.#openQueue()
-    const entry = await queue.add([sealer], () => null)
+    const entry = await queue.add(sealer)
 
     await this.#readings.run(async () => {
       this.#entryIds = [...this.#entryIds, entry.id]
@@ -337,13 +330,13 @@ export class QueuedFiles {
     this.#onChange()
     this.#announceChange()
     this.#requestUpload()
-    return fileOf(entry)
+    return entry.attachment
   }
 
   async #markDetached(entry: QueuedFile): Promise<void> {
     const queue = await this.#openQueue()
     await queue.evictFromCache(entry)
-    await queue.replaceWithNote(entry, 'detached', DETACHED_FILE_MARK)
+    await queue.markDetached(entry)
     this.#announceChange()
   }
 
@@ -366,7 +359,7 @@ export class QueuedFiles {
     }
 
     const entries = await listQueuedFiles(this.#host, this.#document.id)
-    return entries.find((entry) => fileOf(entry).id === attachment.id)
+    return entries.find((entry) => entry.attachment.id === attachment.id)
   }
 
   // ---- uploading --------------------------------------------------------------------------------
@@ -430,14 +423,16 @@ export class QueuedFiles {
   }
 
   async #send(entry: QueuedFile, signal: AbortSignal): Promise<void> {
-    if (entry.note === 'detached') {
-      const { remove, toOwningDocument } = await loadAttachments()
-      return remove(this.#host.waypost, fileOf(entry), { signal }, toOwningDocument(this.#document))
+    const { remove, toOwningDocument } = await loadAttachments()
+    const owner = toOwningDocument(this.#document)
+
+    if (entry.isDetached) {
+      return remove(this.#host.waypost, entry.attachment, { signal }, owner)
     }
 
     const queue = await this.#openQueue()
-    await queue.upload(entry, signal, (fraction) => {
-      if (fraction > 0 && this.#stall !== undefined) {
+    await queue.upload(entry, owner, signal, () => {
+      if (this.#stall !== undefined) {
         this.#stall = undefined
         this.#onChange()
       }
@@ -477,12 +472,11 @@ export class QueuedFiles {
     signal: AbortSignal,
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
-    return withTabLock(this.#host, `${ACTIVITY} ${fileOf(entry).id}`, signal, work)
+    return withTabLock(this.#host, `${ACTIVITY} ${entry.attachment.id}`, signal, work)
   }
 
   async #openQueue() {
-    const { UploadQueue, toOwningDocument } = await loadAttachments()
-    const folder = queueFolder(this.#document.id)
-    return new UploadQueue<Note>(this.#host.waypost, folder, toOwningDocument(this.#document))
+    const { UploadQueue } = await loadAttachments()
+    return new UploadQueue(this.#host.waypost, this.#document.id)
   }
 }

@@ -1,4 +1,4 @@
-// `waypost/experimental/react`: the hook for agreements, which are experimental.
+// `waypost/experimental/react`: the hooks for agreements, games and mail histories.
 
 'use client'
 
@@ -9,6 +9,9 @@ import { ClientContext } from './provider.ts'
 import { useValue } from './use-events.ts'
 import { useFeatureHandle, waitUntilReady } from './use-handle.ts'
 import { useLatest } from './values.ts'
+
+export { useGame } from './use-game.ts'
+export { useConversation, useMailHistory } from './use-mail-history.ts'
 
 /**
  * Opens the agreement of a room, or with a client that of the network, while the component is

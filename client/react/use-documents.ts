@@ -20,7 +20,7 @@ import { useFeatureHandle } from './use-handle.ts'
 import { type FollowList, useList } from './use-list.ts'
 import { useSelected } from './values.ts'
 
-export const loadDocuments = () => loadCode(() => import('../documents/index.ts'))
+const loadDocuments = () => loadCode(() => import('../documents/index.ts'))
 
 /** A component that suspends loses its state, so it cannot bring a Y.Doc of its own. */
 type HookOptions<Options> = Omit<Options, 'doc' | 'signal'>

@@ -4,9 +4,8 @@
 // host, and must then go on running the others' moves. So a room has one game, until it closes.
 
 import { useEffect } from 'react'
-import { type DeclaredPresence, type Fields, logToConsole, type Room } from '../core/index.ts'
-import type { Game, GameMove, GameOptions, GamePublishOptions } from '../documents/index.ts'
-import { loadDocuments } from './use-documents.ts'
+import { type DeclaredPresence, type Fields, loadCode, logToConsole, type Room } from '../core/index.ts'
+import type { Game, GameMove, GameOptions, GamePublishOptions } from '../games/index.ts'
 import { useValue } from './use-events.ts'
 import { useFeatureHandle, waitUntilReady } from './use-handle.ts'
 
@@ -30,7 +29,7 @@ const games = /* @__PURE__ */ new WeakMap<object, Promise<AnyGame>>()
 
 /** Components share the attempt, so none of them may abort it. One that fails is forgotten. */
 async function joinOnce(room: Room<Fields>, options: AnyOptions, signal: AbortSignal) {
-  const { joinGame } = await loadDocuments()
+  const { joinGame } = await loadCode(() => import('../games/index.ts'))
   await waitUntilReady(room, signal)
 
   let joining = games.get(room)

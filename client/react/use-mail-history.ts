@@ -15,9 +15,8 @@ import type {
   MailHistory,
   MailHistoryOptions,
   SchemaInput,
-} from '../documents/index.ts'
+} from '../mail-history/index.ts'
 import { useClient } from './provider.ts'
-import { loadDocuments } from './use-documents.ts'
 import { useValue } from './use-events.ts'
 import { useFeatureHandle, waitUntilReady } from './use-handle.ts'
 import { useSelected } from './values.ts'
@@ -48,7 +47,7 @@ export function useMailHistory<
   const open = async (signal: AbortSignal) => {
     const [{ openMail }, { openMailHistory }] = await Promise.all([
       loadCode(() => import('../mail/index.ts')),
-      loadDocuments(),
+      loadCode(() => import('../mail-history/index.ts')),
     ])
 
     openMail(waypost)

@@ -139,7 +139,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 
   #planCharge(objectName: string, chunk: ChunkCharge): ChargePlan {
-    const { index, fileBytes, userId, payer, senderBytes } = chunk
+    const { index, fileBytes, userId, payer } = chunk
     const nowMs = Date.now()
     const newRecord = {
       ...toStoredPayer(payer),
@@ -164,7 +164,6 @@ export class AttachmentBudget implements AttachmentBudgetService {
       payer: fromStoredPayer(record),
       cost: chunkCost,
       remaining: unpaidCostOfFile,
-      senderBytes,
       nowMs,
     }
     const result = charge(this.#readTotals(record.network), upload, this.#scales)

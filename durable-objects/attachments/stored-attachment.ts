@@ -128,7 +128,7 @@ export class StoredAttachment implements AttachmentService {
   }
 
   async #put(upload: ChunkUpload): Promise<PutResult> {
-    const { index, sealed, fileBytes: size, ttlMs, uploader, userId, payer, senderBytes } = upload
+    const { index, sealed, fileBytes: size, ttlMs, uploader, userId, payer } = upload
     const storedHeader = this.#header
     const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
     const header: Header = storedHeader ?? { state: 'uploading', size, uploader, expiresAtMs }
@@ -148,7 +148,7 @@ export class StoredAttachment implements AttachmentService {
       return { kind: 'upload-lost' }
     }
 
-    const chunk = { index, fileBytes: size, userId, payer, senderBytes }
+    const chunk = { index, fileBytes: size, userId, payer }
     const charge = await this.#budget.chargeChunk(this.#name, chunk)
     if (charge.kind === 'quota') {
       return { kind: 'quota', problem: charge.problem }

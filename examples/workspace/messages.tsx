@@ -3,8 +3,9 @@
 // Their history is the same on each of the user's devices. It has no forward secrecy: whoever gets
 // the user's keys can read it, and that includes our server.
 import type { Channels } from 'waypost'
-import type { HistoryMessage, MailHistory } from 'waypost/documents'
-import { useConversation } from 'waypost/react'
+import type { HistoryMessage, MailHistory } from 'waypost/experimental/mail-history'
+import { useConversation } from 'waypost/experimental/react'
+import { usePrivateDocument } from 'waypost/react'
 import { Heading, Problem, useAction } from './components.tsx'
 import { Composer, Messages } from './posts.tsx'
 import { person } from './team.ts'
@@ -36,9 +37,12 @@ export function Conversation({ history, me, userId }: Props) {
       return { id, from, text, photo, sentAt: sentAt.getTime(), note }
     })
 
-  const [send, { error }] = useAction(async (text: string, photo?: File) =>
-    history?.send({ text, photo }, { to: { userId } }),
-  )
+  // A message carries only a reference to its photo, which lasts as long as this document.
+  const sentPhotos = usePrivateDocument('sent-photos', { listed: false, suspend: false })
+  const [send, { error }] = useAction(async (text: string, file?: File) => {
+    const photo = file && (await sentPhotos?.attach(file))
+    await history?.send({ text, photo }, { to: { userId } })
+  })
 
   return (
     <>
@@ -50,8 +54,8 @@ export function Conversation({ history, me, userId }: Props) {
         messages={history && shown}
         empty={`This is the start of your conversation with ${name}.`}
       />
-      <Problem error={error ?? history?.error} />
-      <Composer label={`Message ${name}`} disabled={!history} takesPhotos onSend={send} />
+      <Problem error={error ?? history?.error ?? sentPhotos?.error} />
+      <Composer label={`Message ${name}`} disabled={!history || !sentPhotos} takesPhotos onSend={send} />
     </>
   )
 }

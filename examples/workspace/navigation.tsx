@@ -1,7 +1,7 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room } from 'waypost'
-import type { MailHistory } from 'waypost/documents'
+import type { MailHistory } from 'waypost/experimental/mail-history'
 import { useDocuments, usePeople, useStatus, useValue, useWaypost } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'

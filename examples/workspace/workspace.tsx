@@ -1,9 +1,9 @@
 // The page of a user who is signed in. It opens what must stay open in every view: the team's room
 // with its document, direct messages and transfers.
 import { useState } from 'react'
+import { useMailHistory } from 'waypost/experimental/react'
 import {
   useDocument,
-  useMailHistory,
   useRetry,
   useRoom,
   useTransfers,

@@ -8,12 +8,6 @@
 //
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
-//
-// An *optional* upload keeps a file that someone else has sent, and must not stop anyone from
-// uploading their own. So it has a separate daily allowance, leaves one day's worth of the payer's
-// storage free, and may fill less of the network's budget than any other upload. It must
-// also leave as much storage for other senders' files as its own sender has taken, so one sender
-// gets about half of what the others have left.
 
 import type { Scales } from '../core/edge/budget/limits.ts'
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
@@ -48,8 +42,6 @@ export const PAYER_STORED_BYTES_MAX = 250 * MB
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1
 /** Heavy payers may fill this share of the network's budget. The rest is for light ones. */
 const HEAVY_PAYERS_NETWORK_SHARE = 0.8
-/** Optional uploads stop at this share, which leaves a heavy payer a whole day's allowance. */
-const OPTIONAL_UPLOADS_NETWORK_SHARE = 0.6
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -60,16 +52,13 @@ const OBJECT_COST: Amount = { rows: 24, bytes: 24_576 }
 const RAISE_NETWORK = 'raise ATTACHMENT_BUDGET_SCALE at the edge'
 const RAISE_PAYER = 'raise both USER_BUDGET_SCALE and ATTACHMENT_BUDGET_SCALE at the edge'
 
-/** Names one of a payer's two daily allowances. */
-type AllowanceKey = number | `${number} optional`
-
 export interface UploadTotals {
   /** The day that `today` and `payers` count, in days since 1970. */
   readonly day: number
   /** What all payers together have uploaded on that day. */
   readonly today: Amount
   /** What each payer has uploaded on that day. `storedByPayer` below covers all days. */
-  readonly payers: ReadonlyMap<AllowanceKey, Amount>
+  readonly payers: ReadonlyMap<number, Amount>
   /** The bytes that are stored now, whenever they were uploaded. */
   readonly storedBytes: number
   readonly storedByPayer: ReadonlyMap<number, number>
@@ -95,11 +84,6 @@ export interface Upload {
   readonly cost: Amount
   /** The cost of that chunk and of all that are still to come. */
   readonly remaining: Amount
-  /**
-   * Only an optional upload has this: the storage that its sender's other files take. We take the
-   * client's word for it, because it protects only the payer.
-   */
-  readonly senderBytes?: number | undefined
   readonly nowMs: number
 }
 
@@ -140,19 +124,14 @@ export function charge(before: UploadTotals, upload: Upload, scales: Scales): Ch
   const isNewDay = day > before.day
   const totals = isNewDay ? { ...before, day, today: NOTHING, payers: new Map() } : before
 
-  const payers = new Map<AllowanceKey, Amount>(totals.payers)
+  const payers = new Map(totals.payers)
   if (isAccount(payer)) {
-    const limited = { ...upload, payer }
-    const problem = findShortfall(totals, limited, scales)
+    const problem = findShortfall(totals, { ...upload, payer }, scales)
     if (problem !== undefined) {
-      return {
-        kind: 'refused',
-        problem: isOptional(upload) ? `for optional files, ${problem}` : problem,
-      }
+      return { kind: 'refused', problem }
     }
 
-    const key = allowanceKey(limited)
-    payers.set(key, plus(payers.get(key) ?? NOTHING, cost))
+    payers.set(payer, plus(payers.get(payer) ?? NOTHING, cost))
   }
 
   const today = plus(totals.today, cost)
@@ -179,17 +158,15 @@ function findShortfall(totals: UploadTotals, upload: LimitedUpload, scales: Scal
 }
 
 function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scales: Scales) {
-  const { payer, remaining: needed, senderBytes } = upload
+  const { payer, remaining: needed } = upload
   const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + needed.bytes
   const payerBytesMax = PAYER_STORED_BYTES_MAX * scales.payer
-  const reservedBytes =
-    senderBytes === undefined ? 0 : PAYER_UPLOADS.bytes * scales.payer + senderBytes
-  if (payerBytes > payerBytesMax - reservedBytes) {
+  if (payerBytes > payerBytesMax) {
     return `the storage for the attachments of this address or user is full; ${RAISE_PAYER}`
   }
 
   const isLightPayer = payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax
-  const usableShare = networkShare(upload, isLightPayer)
+  const usableShare = isLightPayer ? 1 : HEAVY_PAYERS_NETWORK_SHARE
   const networkBytes = totals.storedBytes + needed.bytes
   if (networkBytes > ATTACHMENTS_STORED_BYTES_MAX * scales.network * usableShare) {
     return `the storage for the attachments of this network is full; ${RAISE_NETWORK}`
@@ -200,37 +177,20 @@ function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale
 
 function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scales: Scales) {
   const needed = upload.remaining
-  const payerTotal = plus(totals.payers.get(allowanceKey(upload)) ?? NOTHING, needed)
+  const payerTotal = plus(totals.payers.get(upload.payer) ?? NOTHING, needed)
   if (!covers(scaleLimit(PAYER_UPLOADS, scales.payer), payerTotal)) {
     return `the daily attachment budget of this address or user is used up; ${RAISE_PAYER}`
   }
 
   const lightPayerLimit = scaleLimit(PAYER_UPLOADS, scales.payer, LIGHT_PAYER_ALLOWANCE_SHARE)
   const isLightPayer = covers(lightPayerLimit, payerTotal)
-  const usableShare = networkShare(upload, isLightPayer)
+  const usableShare = isLightPayer ? 1 : HEAVY_PAYERS_NETWORK_SHARE
   const networkTotal = plus(totals.today, needed)
   if (!covers(scaleLimit(NETWORK_UPLOADS, scales.network, usableShare), networkTotal)) {
     return `the daily attachment budget of this network is used up; ${RAISE_NETWORK}`
   }
 
   return undefined
-}
-
-/** Returns the share of the network's budget up to which this upload is accepted. */
-function networkShare(upload: Upload, isLightPayer: boolean): number {
-  if (isOptional(upload)) {
-    return OPTIONAL_UPLOADS_NETWORK_SHARE
-  }
-
-  return isLightPayer ? 1 : HEAVY_PAYERS_NETWORK_SHARE
-}
-
-function allowanceKey(upload: LimitedUpload): AllowanceKey {
-  return isOptional(upload) ? `${upload.payer} optional` : upload.payer
-}
-
-function isOptional({ senderBytes }: Upload): boolean {
-  return senderBytes !== undefined
 }
 
 function scaleLimit({ rows, bytes }: Amount, scale: number, share = 1): Amount {

@@ -15,8 +15,6 @@ export interface FileCharge {
   readonly userId: string | undefined
   /** The address or user whose budget is charged. */
   readonly payer: Payer
-  /** If the file is someone else's, the storage that its sender's other files take (budget.ts). */
-  readonly senderBytes: number | undefined
 }
 
 export interface ChunkCharge extends FileCharge {

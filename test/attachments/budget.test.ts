@@ -21,14 +21,11 @@ function newLedger(scale = 1, USER_BUDGET_SCALE = '1') {
   let totals = NO_UPLOADS
 
   /** Uploads photos until one is refused. */
-  function drain(payer: number, day: number, { cost = PHOTO, isOptional = false } = {}) {
-    // Each optional file comes from another sender.
-    const senderBytes = isOptional ? 0 : undefined
-
+  function drain(payer: number, day: number) {
     for (let photos = 0; ; photos++) {
       const result = charge(
         totals,
-        { payer, cost, remaining: cost, senderBytes, nowMs: day * DAY_MS },
+        { payer, cost: PHOTO, remaining: PHOTO, nowMs: day * DAY_MS },
         readScales({ USER_BUDGET_SCALE }, scale),
       )
 
@@ -100,46 +97,4 @@ it('keeps room for a photo while five payers take all they can, day after day', 
 
     expect(drain(100 + day, day).photos).toBeGreaterThan(0)
   }
-})
-
-it("accepts the largest file as optional each day, beside a whole day of the payer's own", () => {
-  const { drain } = newLedger()
-  const largest = { cost: uploadCost(49_900_000), isOptional: true }
-
-  expect(drain(0, 1, largest).photos).toBe(1)
-  expect(drain(0, 1).photos).toBe(16)
-  expect(drain(0, 2).photos).toBe(16)
-  expect(drain(0, 2, largest).photos).toBe(1)
-})
-
-it("lets optional uploads fill a payer's storage, except for a day of its own", () => {
-  const { drain, storedBytes } = newLedger()
-
-  for (let day = 1; day <= 10; day++) {
-    drain(0, day, { isOptional: true })
-  }
-
-  expect(storedBytes()).toBeGreaterThan(195_000_000)
-  expect(drain(0, 10).photos).toBe(16)
-})
-
-it("lets optional uploads fill the edge, except for a whole day of one payer's own", () => {
-  const { drain, storedBytes } = newLedger()
-
-  function copyEverywhere(day: number) {
-    for (let payer = 100; payer < 200; payer++) {
-      drain(payer, day, { isOptional: true })
-    }
-  }
-
-  copyEverywhere(1)
-  expect(storedBytes()).toBeGreaterThan(0.55 * NETWORK_UPLOADS.bytes)
-  expect(drain(0, 1).photos).toBe(16)
-
-  for (let day = 2; day <= 10; day++) {
-    copyEverywhere(day)
-  }
-
-  expect(storedBytes()).toBeGreaterThan(0.55 * ATTACHMENTS_STORED_BYTES_MAX)
-  expect(drain(1, 10).photos).toBe(16)
 })

@@ -10,6 +10,7 @@ import {
   errorCode,
   HOUR,
   MINUTE,
+  SECOND,
   startTeam,
   type Tab,
   type Team,
@@ -689,4 +690,42 @@ it('reports an upload that keeps failing, and resumes it at the chunk that faile
   isBroken = false
   await team.until(() => ada.board.saved === 'edge', 5 * MINUTE)
   expect([ada.board.error, otherChunkCount]).toEqual([undefined, 1])
+})
+
+it('does not queue the upload of `attachments`, which fails at once offline', async () => {
+  const { tab } = await open('ada')
+  tab.device.goOffline()
+
+  const uploading = tab.run((waypost) =>
+    team.sdk.attachments.upload(waypost, new Blob(['a photo']), { timeoutMs: SECOND }),
+  )
+
+  await expect(uploading).rejects.toMatchObject({
+    code: 'edge-unreachable',
+    message: 'this device is offline',
+  })
+})
+
+it('refuses a copy that does not fit the budget before it downloads anything', async () => {
+  const { tab, board } = await open('ada')
+  const file = await tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
+
+  // The stored file is smaller than this reference says, so a download would fail as `damaged`.
+  const tooLarge = { ...file, size: 60_000_000 }
+  await expect(tab.run(() => board.attach(tooLarge))).rejects.toMatchObject({ code: 'quota' })
+})
+
+it('copies an attachment once, and only if it matches its reference', async () => {
+  const { tab, board, download } = await open('ada')
+  const upload = () => tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
+  const [file, other] = [await upload(), await upload()]
+  const copy = (source: Attachment) => tab.run(() => board.attach(source))
+
+  expect(await errorCode(copy({ ...file, id: other.id }))).toBe('damaged')
+
+  const kept = await copy(file)
+  expect(await copy(file)).toEqual(kept)
+
+  await tab.run((waypost) => team.sdk.attachments.delete(waypost, file))
+  expect(await errorCode(download(kept))).toBe('none')
 })

@@ -14,11 +14,11 @@ import {
 } from 'react'
 import { createRoot, hydrateRoot, type Root } from 'react-dom/client'
 import { hostMap } from '../../client/documents/index.ts'
+import { useGame } from '../../client/react/experimental.ts'
 import {
   useChannel,
   useContent,
   useDocument,
-  useGame,
   useListener,
   usePeers,
   usePresence,

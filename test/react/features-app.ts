@@ -6,7 +6,7 @@ import { createRoot } from 'react-dom/client'
 import type { Attachment } from '../../client/attachments.ts'
 import { type Handle, identities } from '../../client/index.ts'
 import { openMail } from '../../client/mail/index.ts'
-import { useAgreement } from '../../client/react/experimental.ts'
+import { useAgreement, useConversation, useMailHistory } from '../../client/react/experimental.ts'
 import * as hooks from '../../client/react.ts'
 
 export const root = createRoot(document.body)
@@ -72,7 +72,7 @@ function Failing() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('lobby')
   useAgreement(room)
-  hooks.useMailHistory('dm')
+  useMailHistory('dm')
 
   const results = [
     waypost,
@@ -140,7 +140,7 @@ function Member({ name }: Props) {
 function Team() {
   const waypost = hooks.useWaypost()
   const room = hooks.useRoom('vote-team')
-  const history = hooks.useMailHistory('dm')
+  const history = useMailHistory('dm')
   const notes = hooks.usePrivateDocument('notes', { suspend: false })
   const handles = [waypost, room, history, useAgreement(room), notes]
 
@@ -155,13 +155,16 @@ function Messenger({ name = '' }: Props) {
   const people = [...hooks.usePeople(room).keys()].map((userId) => userId.slice(0, 3))
 
   const [isOpen, setOpen] = useState(false)
-  const history = hooks.useMailHistory<{ file: Attachment }>('dm')
-  const [first] = hooks.useConversation(history, isOpen ? other : undefined)
+  const history = useMailHistory<{ file: Attachment }>('dm')
+  const [first] = useConversation(history, isOpen ? other : undefined)
   const [url] = hooks.useAttachment(first?.content.file)
+  const sentFiles = hooks.usePrivateDocument('sent-files', { suspend: false })
 
-  const onClick = () => {
+  const onClick = async () => {
     setOpen(true)
-    return history?.send({ file: new File(['a photo'], 'photo.png') }, { to: { userId: other } })
+
+    const file = await sentFiles?.attach(new File(['a photo'], 'photo.png'))
+    return file && history?.send({ file }, { to: { userId: other } })
   }
 
   const file = url && first?.content.file.document ? first.content.file.name : 'no file'

@@ -2,9 +2,9 @@
 // compiles this file, and nothing runs it.
 
 import { expectTypeOf } from 'vitest'
-import { openMailHistory } from '../../client/documents/index.ts'
+import { openMailHistory } from '../../client/mail-history/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { useConversation, useMailHistory } from '../../client/react.ts'
+import { useConversation, useMailHistory } from '../../client/react/experimental.ts'
 
 type Note = { text: string; sentAt: Date }
 type RawNote = { text?: string; sentAt: string }

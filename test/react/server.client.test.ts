@@ -3,7 +3,7 @@
 import { createElement as h, type ReactNode, Suspense } from 'react'
 import { renderToReadableStream, renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { useAgreement } from '../../client/react/experimental.ts'
+import { useAgreement, useGame, useMailHistory } from '../../client/react/experimental.ts'
 import * as hooks from '../../client/react.ts'
 
 function Lobby() {
@@ -16,8 +16,8 @@ function Lobby() {
     notes,
     useAgreement(waypost),
     hooks.useTopic('news'),
-    hooks.useMailHistory('dm'),
-    hooks.useGame(room, { initial: () => ({}), moves: {} }),
+    useMailHistory('dm'),
+    useGame(room, { initial: () => ({}), moves: {} }),
     hooks.useDocuments()[0],
     hooks.useDevices()[0],
     hooks.useContent(notes, (doc) => doc.toJSON()),

@@ -71,10 +71,6 @@ export const ATTACHMENT_ROUTES = {
         'The size of the whole file in bytes',
         s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
       ),
-      senderBytes: s.described(
-        "Marks a received file, and gives the storage that its sender's other files take",
-        s.count,
-      ),
     },
     body: s.bytes('The encrypted chunk'),
     bytesMax: CHUNK_BYTES + CHUNK_OVERHEAD_BYTES,
@@ -174,11 +170,8 @@ function requestedSize(c: EdgeContext): number {
 }
 
 async function requestedCharge(c: EdgeContext): Promise<FileCharge> {
-  const senderBytes = c.req.query('senderBytes')
-
   return {
     fileBytes: requestedSize(c),
-    senderBytes: senderBytes === undefined ? undefined : Number(senderBytes),
     userId: c.get('userId'),
     // The payer is the caller's user or network address, whose upload budget is charged.
     payer: await getPayer(c),

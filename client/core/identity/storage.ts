@@ -164,12 +164,10 @@ export const DEVICE_REMOVED_KEY = 'removed'
 
 /** In `documents`, followed by a document's id: the edits that the edge has not stored yet. */
 export const UNSENT_EDITS_FOLDER = 'pending/'
-/** In `documents`, followed by a document's id: marks a document that holds the user's messages. */
+/** In `mail-history`, followed by a document's id: marks a document that holds messages. */
 export const MAIL_HISTORIES_FOLDER = 'history/'
 /** In `mail`: the content of each outgoing message, until it is confirmed. */
 export const OUTGOING_MAIL_FOLDER = 'plaintext/'
-/** In `attachments`: each message that waits for the upload of its files. */
-export const QUEUED_UPLOADS_FOLDER = 'queues/'
 /** In `attachments`, followed by a document's id: each attached file that waits for its upload. */
 export const QUEUED_FILES_FOLDER = 'attached/'
 

@@ -15,7 +15,6 @@ import {
   MAIL_HISTORIES_FOLDER,
   OUTGOING_MAIL_FOLDER,
   QUEUED_FILES_FOLDER,
-  QUEUED_UPLOADS_FOLDER,
   type Storage,
   storageOfFeature,
   UNSENT_EDITS_FOLDER,
@@ -82,24 +81,24 @@ async function describeUnsentWork(
   hooks: SignOutHooks | undefined,
   getStorage: (feature: string) => Storage,
 ): Promise<string[]> {
-  const edits = await describeUnsentEdits(getStorage('documents'))
+  const edits = await describeUnsentEdits(getStorage)
   const mail = hooks?.describeUnsentMail
     ? await hooks.describeUnsentMail(getStorage)
     : await describeLeftoverMail(getStorage('mail'))
-  const uploads = await describeQueuedUploads(getStorage('attachments'))
+  const uploads = await describeQueuedFiles(getStorage('attachments'))
 
   return [...edits, mail, ...uploads].filter((phrase) => phrase !== undefined)
 }
 
-async function describeUnsentEdits(documents: Storage): Promise<string[]> {
+async function describeUnsentEdits(getStorage: (feature: string) => Storage): Promise<string[]> {
   // Edits that a feature has marked as its own bookkeeping are not worth waiting for.
-  const pending = await documents.list(UNSENT_EDITS_FOLDER)
+  const pending = await getStorage('documents').list(UNSENT_EDITS_FOLDER)
   const edits = pending.filter(([key]) => !key.includes(BOOKKEEPING_MARK))
   const documentIds = new Set(edits.map(([key]) => documentIdInKey(key)))
 
   // `openMailHistory()` stores conversations as documents. The user does not know them as
   // documents, so we describe them separately.
-  const histories = await documents.list(MAIL_HISTORIES_FOLDER)
+  const histories = await getStorage('mail-history').list(MAIL_HISTORIES_FOLDER)
   const unsentHistories = histories.filter(([key]) => documentIds.has(documentIdInKey(key)))
   const editedCount = documentIds.size - unsentHistories.length
 
@@ -115,14 +114,12 @@ async function describeLeftoverMail(mail: Storage): Promise<string | undefined> 
   return length > 0 ? plural(length, 'unconfirmed message') : undefined
 }
 
-async function describeQueuedUploads(attachments: Storage): Promise<string[]> {
-  const messages = await attachments.list(QUEUED_UPLOADS_FOLDER)
+async function describeQueuedFiles(attachments: Storage): Promise<string[]> {
   const files = await attachments.list(QUEUED_FILES_FOLDER)
   const detachedCount = files.filter(([key]) => key.includes(DETACHED_FILE_MARK)).length
   const attachedCount = files.length - detachedCount
 
   return [
-    ...(messages.length > 0 ? [`${plural(messages.length, 'message')} with files`] : []),
     ...(attachedCount > 0 ? [plural(attachedCount, 'attached file')] : []),
     ...(detachedCount > 0 ? [`the removal of ${plural(detachedCount, 'file')}`] : []),
   ]

@@ -99,6 +99,14 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
     intro: `Puts many signed changes into one final order. ${guide('dag')}`,
     first: 'openDag Dag verifyVertex',
   },
+  'waypost/experimental/games': {
+    intro: `Games whose moves a room's host runs, with seats and a stored state. ${guide('games')}`,
+    first: 'joinGame Game GameOptions',
+  },
+  'waypost/experimental/mail-history': {
+    intro: `Keeps a mail channel's conversations on all of a user's devices. ${guide('mail')}`,
+    first: 'openMailHistory MailHistory HistoryMessage',
+  },
   'waypost/experimental/private': {
     intro: `Routes messages through other peers, to hide who writes to whom. ${guide('private')}`,
     first: 'openPrivateRoutes PrivateRoutes PrivateChannel',
@@ -114,7 +122,7 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
   },
   'waypost/experimental/react': {
     intro: 'React hooks for the experimental features.',
-    first: 'useAgreement',
+    first: 'useAgreement useGame useMailHistory useConversation',
   },
 }
 

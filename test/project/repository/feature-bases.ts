@@ -13,14 +13,16 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   /** `waypost doctor` stores a mail, a document and a DHT record. */
   doctor: ['dht', 'documents', 'mail'],
   documents: ['attachments', 'connections', 'users'],
+  games: ['documents'],
   mail: ['users'],
+  'mail-history': ['documents', 'mail'],
   media: ['connections'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
   node: ['connections', 'dht', 'documents', 'mail', 'peer-exchange', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
-  react: ['agreement', 'attachments', 'documents', 'mail', 'topics', 'users'],
+  react: ['agreement', 'attachments', 'documents', 'games', 'mail', 'mail-history', 'topics', 'users'],
   server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }

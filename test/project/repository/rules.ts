@@ -221,6 +221,10 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
+  if (from.part === 'mail-history' && target === 'client/documents/internals.ts') {
+    return undefined
+  }
+
   if (path === 'client/document-mover.ts' && target === 'client/documents/calls.ts') {
     return undefined
   }

@@ -6,16 +6,16 @@ import type { LoggedInWaypost, Peer, Presence, ReadyRoom, Room, Waypost } from '
 import {
   getAwareness,
   openDocument,
-  openMailHistory,
   openPrivateDocument,
   type PrivateDocument,
 } from 'waypost/documents'
+import { openMailHistory } from 'waypost/experimental/mail-history'
+import { useMailHistory } from 'waypost/experimental/react'
 import {
   useChannel,
   useContent,
   useDocument,
   useListener,
-  useMailHistory,
   usePeers,
   usePeople,
   usePrivateDocument,

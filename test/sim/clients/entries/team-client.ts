@@ -24,17 +24,17 @@ export {
   fields,
   getAwareness,
   hostMap,
-  joinGame,
   listDocuments,
   openDocument,
-  openMailHistory,
   openPrivateDocument,
   undeleteDocument,
   watchDocuments,
 } from '../../../../client/documents/index.ts'
 export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
+export { joinGame } from '../../../../client/games/index.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
+export { openMailHistory } from '../../../../client/mail-history/index.ts'
 export { openTopic } from '../../../../client/topics/index.ts'
 export { runReplacement } from '../../../../client/users/api.ts'
 export { getUsers } from '../../../../client/users/index.ts'

@@ -2,7 +2,7 @@
 
 import { stripTypeScriptTypes } from 'node:module'
 import { expect, expectTypeOf, it } from 'vitest'
-import type { GameOptions } from '../../client/documents/index.ts'
+import type { GameOptions } from '../../client/games/index.ts'
 import { DEPTH_MAX } from '../../protocol/core/base/cbor-format.ts'
 import {
   errorCode,
@@ -74,7 +74,7 @@ async function runSample(team: Team, userId: string) {
   const room = await joinRoom(tab)
   const logged: string[] = []
 
-  const body = stripTypeScriptTypes(SAMPLES.game).replace(/^import .*/, '')
+  const body = stripTypeScriptTypes(SAMPLES.game).replace(/^import .*/gm, '')
   const sample = new Function(
     '{ hostMap, joinGame, openDocument }, waypost, room, show, console',
     `return (async () => {${body}; return { game, totalOf }})()`,

@@ -1,15 +1,15 @@
 // What the two sides of a game share: the host's (judge.ts) and the player's (send-move.ts).
 
-import { orAborted } from '../../../protocol/core/base/promises.ts'
+import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
   type Seat,
   type StoredState,
   toSeats,
   toStoredState,
   type Version,
-} from '../../../protocol/documents/game.ts'
-import type { Fields, ReadyRoom, RoomAccess } from '../../core/index.ts'
-import type { HostMap, SharedDocument } from '../api.ts'
+} from '../../protocol/games/game.ts'
+import type { Fields, ReadyRoom, RoomAccess } from '../core/index.ts'
+import type { HostMap, SharedDocument } from '../documents/index.ts'
 import type { GameMove, GameOptions, GameSeat } from './api.ts'
 
 /** The name of the game's channel, and of its `hostMap`. */

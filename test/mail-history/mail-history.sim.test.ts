@@ -1,8 +1,9 @@
 // Tests `openMailHistory` with whole clients, in virtual time.
 
 import { beforeEach, expect, it } from 'vitest'
+import type { Attachment } from '../../client/attachments.ts'
 import type { Access } from '../../client/create-token.ts'
-import type { MailHistory } from '../../client/documents/index.ts'
+import type { MailHistory } from '../../client/mail-history/index.ts'
 import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
 
 let team: Team
@@ -152,6 +153,27 @@ it('keeps every value that a channel can carry, also for a later device', async 
   }
 })
 
+it('sends a file that was attached to a document offline, as the guide describes', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  const file = new File(['a photo'], 'photo.jpg')
+  const sentFiles = await ada.tab.run(
+    (waypost) => team.sdk.openPrivateDocument(waypost, 'sent-files', { listed: false }).ready,
+  )
+  await expect(ada.send({ file } as never, 'bob')).rejects.toThrow('File')
+
+  ada.tab.device.goOffline()
+  await ada.send((await ada.tab.run(() => sentFiles.attach(file))) as never, 'bob')
+  ada.tab.device.goOnline()
+  await team.advance(2 * MINUTE)
+
+  const [photo, ...others] = bob.history.messages.map(({ content }): unknown => content)
+  const received = await bob.tab.run(async (waypost) => {
+    const download = await team.sdk.attachments.download(waypost, photo as Attachment)
+    return download.text()
+  })
+  expect([received, others]).toEqual(['a photo', []])
+})
+
 it('sends to each other user in a list, and names those who have failed', async () => {
   const [ada, bob, cy] = [await open('ada'), await open('bob'), await open('cy')]
   const to = ['ada', 'bob', 'nobody', 'cy', 'bob'].map((userId) => ({ userId }))
@@ -218,11 +240,8 @@ it('refuses a message to the user themselves, and does not list it', async () =>
   const self = { userId: 'ada' }
   const refusal = { code: 'not-allowed', hint: expect.stringContaining('another user') }
 
-  for (const content of ['Note', [new Blob(['photo'])]]) {
-    for (const to of [self, [self, self]]) {
-      const sending = tab.run(() => history.send(content as string, { to }))
-      await expect(sending).rejects.toMatchObject(refusal)
-    }
+  for (const to of [self, [self, self]]) {
+    await expect(tab.run(() => history.send('Note', { to }))).rejects.toMatchObject(refusal)
   }
 
   await team.advance(MINUTE)
@@ -291,20 +310,6 @@ it('marks nothing as read once it has closed', async () => {
   await ada.tab.run(() => ada.history.markRead('bob'))
 
   expect(lastStateOf(ada.history)).toBe('unread')
-})
-
-it('does not queue the upload of `attachments`, which fails at once offline', async () => {
-  const { tab } = await open('ada')
-  tab.device.goOffline()
-
-  const uploading = tab.run((waypost) =>
-    team.sdk.attachments.upload(waypost, new Blob(['a photo']), { timeoutMs: SECOND }),
-  )
-
-  await expect(uploading).rejects.toMatchObject({
-    code: 'edge-unreachable',
-    message: 'this device is offline',
-  })
 })
 
 it('is not counted as an edited document when signing out', async () => {

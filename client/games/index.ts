@@ -1,25 +1,30 @@
-// Implements `joinGame()`. The state and the seats are two keys of a `hostMap` in the room's
-// document, and a move is a request to the room's host.
+// The entry point of `waypost/experimental/games`. The state and the seats are two keys of a
+// `hostMap` in the room's document, and a move is a request to the room's host.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { orAborted, SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import {
   addNewFields,
   isRollback,
   type StoredState,
   toStoredState,
-} from '../../../protocol/documents/game.ts'
+} from '../../protocol/games/game.ts'
 import {
   type CallOptions,
   checkOptions,
+  type DeclaredPresence,
+  type Fields,
   getApplicationRoom,
   Listeners,
   logToConsole,
+  nowMs,
+  type Room,
+  whenReady,
   within,
-} from '../../core/index.ts'
-import type { SharedDocument } from '../api.ts'
-import { hostMap } from '../host-map.ts'
+} from '../core/index.ts'
+import { hostMap, openDocument } from '../documents/index.ts'
+import type { Game, GameMove, GameOptions } from './api.ts'
 import { getAttendance, informHost, keepHostInformed } from './attendance.ts'
 import { Judge } from './judge.ts'
 import { sendMove, waitUntilShown } from './send-move.ts'
@@ -33,12 +38,46 @@ import {
   waitForState,
 } from './table.ts'
 
+export type {
+  Frozen,
+  Game,
+  GameMove,
+  GameMoveInfo,
+  GameOptions,
+  GamePublishOptions,
+  GameSeat,
+} from './api.ts'
+
 /** How long `leave()` waits for the host to free the seat. After that, it leaves anyway. */
 const LEAVE_WAIT_MS = 1_000
 
-type OpenDocument = () => SharedDocument
+/**
+ * Joins the room's game, and resolves once its state is up to date. The room's host runs all moves,
+ * and keeps the state in the room's document, so that late joiners and the next host have it. Any
+ * peer can become the host, so everyone in the room must call this.
+ *
+ * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
+ * @example
+ * const game = await joinGame(room, {
+ *   initial: () => ({ winner: '' }),
+ *   moves: { buzz: (state, _, { player }) => (state.winner ||= player) },
+ * })
+ * game.on('change', () => console.log(game.state.winner))
+ * await game.move('buzz')
+ */
+export function joinGame<
+  State extends object,
+  Moves extends Record<string, GameMove<State, Presence>>,
+  Presence extends object = DeclaredPresence,
+>(
+  room: Room<Presence>,
+  options: GameOptions<State, Moves, Presence>,
+): Promise<Game<State, Moves, Presence>>
+export async function joinGame(anyRoom: Room<Fields>, rules: Rules): Promise<unknown> {
+  const startedAtMs = nowMs()
+  await whenReady(anyRoom, 'joinGame', rules)
 
-export async function startGame(room: Table['room'], rules: Rules, openDocument: OpenDocument) {
+  const room = anyRoom as Table['room']
   const access = getApplicationRoom(room, 'joinGame')
   checkRules(rules)
 
@@ -47,10 +86,11 @@ export async function startGame(room: Table['room'], rules: Rules, openDocument:
     new WaypostError('timeout', `joinGame did not finish in ${timeoutMs} ms`, {
       hint: 'The edge may be unreachable, or the host may not have called `joinGame()`.',
     })
-  const limits = { timeoutMs, signal: rules.signal, closed: room.signal, timeoutError }
+  const remainingMs = Math.max(1, timeoutMs - Math.floor(nowMs() - startedAtMs))
+  const limits = { timeoutMs: remainingMs, signal: rules.signal, closed: room.signal, timeoutError }
 
   return within('joinGame', limits, async (signal) => {
-    const document = openDocument()
+    const document = openDocument(room)
 
     try {
       const stored: Table['stored'] = hostMap(document, GAME_NAME, room)

@@ -1,8 +1,7 @@
-// The public types of mail histories.
+// The public types of `waypost/experimental/mail-history`.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Attachment } from '../../attachments/index.ts'
-import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { CallOptions, Handle, On, Schema } from '../core/index.ts'
 
 /** The options of `openMailHistory()`. */
 export interface MailHistoryOptions<Content, Validator = unknown> extends CallOptions {
@@ -23,15 +22,6 @@ export type SchemaInput<Validator, Otherwise> = Validator extends {
     : Input
   : Otherwise
 
-/** The content that `history.send()` takes. Where it has an `Attachment`, you can pass a file. */
-export type OutgoingContent<Content> = Content extends Attachment
-  ? Content | Blob
-  : Content extends Date | Map<unknown, unknown> | Set<unknown> | ArrayBuffer | ArrayBufferView
-    ? Content
-    : Content extends object
-      ? { [Field in keyof Content]: OutgoingContent<Content[Field]> }
-      : Content
-
 /** A message that the user has sent or received. */
 export interface HistoryMessage<Content = unknown> {
   /** Unique within the history, and suitable as a React key. */
@@ -40,10 +30,7 @@ export interface HistoryMessage<Content = unknown> {
   readonly userId: string | undefined
   /** True if this user has sent the message, from any device. */
   readonly isOwn: boolean
-  /**
-   * Any value that a channel can carry, including a `Date`, a `Map` or bytes. Each file in it is an
-   * `Attachment`, for `useAttachment` or `attachments.download()`.
-   */
+  /** Any value that a channel can carry, including a `Date`, a `Map` or bytes. */
   readonly content: Content
   /** By the sender's clock, which may be wrong. */
   readonly sentAt: Date
@@ -53,12 +40,7 @@ export interface HistoryMessage<Content = unknown> {
    * `delivered` once a device of the recipient has it.
    */
   readonly state: 'unread' | 'read' | 'pending' | 'sent' | 'delivered' | 'failed' | 'expired'
-  /**
-   * How much of a `pending` message's files has been uploaded, from 0 to 1 in steps of 0.05. Only
-   * the tab that is uploading them knows it.
-   */
-  readonly progress: number | undefined
-  /** Why it has `failed`, if that is known, or why a `pending` message's upload keeps failing. */
+  /** Why it has `failed`, if that is known. */
   readonly error: Pick<WaypostError, 'code' | 'message'> | undefined
 }
 
@@ -78,7 +60,7 @@ export interface MailHistory<Content = unknown, Input = Content>
   readonly messages: readonly HistoryMessage<Content>[]
   /**
    * The stored messages that do not match the schema, for example because they are older than it.
-   * They and their files stay until you `delete()` them.
+   * They stay until you `delete()` them.
    */
   readonly invalid: readonly HistoryMessage[]
   /** The number of unread messages from each user who has any. */
@@ -99,20 +81,15 @@ export interface MailHistory<Content = unknown, Input = Content>
    * this user, who is skipped. If some recipients fail, the error's `failures` lists them, and the
    * others still get the message.
    *
-   * The content may have a `File` or a `Blob` in its objects and arrays, up to four levels deep.
-   * The message is then listed, and the call resolves, only once this device has encrypted and
-   * stored the files. It is sent after their upload, which counts towards its `ttlMs`.
-   *
    * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
-   * With files, it throws only `too-large` above 64 MiB, and `storage-failed`. A message to nobody
-   * but this user always rejects with `not-allowed`, and is not listed.
+   * A message to nobody but this user rejects with `not-allowed`, and is not listed.
    * @example
    * const history = await openMailHistory<string>(waypost, 'dm')
    * await history.send('Lunch?', { to: { userId: 'bob' } })
    * await history.send('Lunch!', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
    */
   send(
-    content: OutgoingContent<Input>,
+    content: Input,
     options: {
       readonly to: { readonly userId: string } | readonly { readonly userId: string }[]
       readonly ttlMs?: number
@@ -128,7 +105,7 @@ export interface MailHistory<Content = unknown, Input = Content>
    */
   markRead(userId: string | undefined): void
   /**
-   * Deletes a message with its files on all of this user's devices. The other user keeps them.
+   * Deletes a message on all of this user's devices. The other user keeps it.
    *
    * On the device that wrote it, this also cancels a `pending` message. That may come too late: a
    * message stays `pending` until the edge has confirmed it, so it can have left already.

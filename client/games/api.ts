@@ -1,7 +1,7 @@
 // The public types of `joinGame()`.
 
-import type { CallOptions, DeclaredPresence, On, Room, RoomPeer } from '../../core/index.ts'
-import type { SharedDocument } from '../api.ts'
+import type { CallOptions, DeclaredPresence, On, Room, RoomPeer } from '../core/index.ts'
+import type { SharedDocument } from '../documents/index.ts'
 
 /**
  * The options of `joinGame()`, which must be the same for all players, except for `watch`.

@@ -10,7 +10,7 @@ import {
   SEAT_HOLD_MS,
   toSeats,
   toStoredState,
-} from '../../protocol/documents/game.ts'
+} from '../../protocol/games/game.ts'
 
 const tab = (player: string, number = 1) => ({ player, connectionId: `${player} ${number}` })
 const at = (nowMs: number) => ({ count: 2, nowMs, hasSeenPlayers: true })

@@ -1,10 +1,10 @@
 // Runs the application's code on a copy of the state, and checks what it has done.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { KIB } from '../../../protocol/core/base/units.ts'
-import { logToConsole } from '../../core/index.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { logToConsole } from '../core/index.ts'
 
 /**
  * Each move stores and sends the whole state. Up to this size, it fits into a live frame, and so

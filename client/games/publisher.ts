@@ -1,9 +1,9 @@
 // Implements the option `publish`. No call waits for it, so failures go to the host's console.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { logToConsole } from '../../core/index.ts'
-import { hostMap } from '../host-map.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { logToConsole } from '../core/index.ts'
+import { hostMap } from '../documents/index.ts'
 import { encode } from './run-move.ts'
 import type { PublishTarget, Table } from './table.ts'
 

@@ -1,8 +1,8 @@
 // Which tabs have joined a game, and which of them only watch. Each tab tells each host, so this is
 // not stored.
 
-import type { Tab } from '../../../protocol/documents/game.ts'
-import { type Contact, logToConsole } from '../../core/index.ts'
+import type { Tab } from '../../protocol/games/game.ts'
+import { type Contact, logToConsole } from '../core/index.ts'
 import { type Attendance, isReadOnly, JOINED_CHANNEL, type Table } from './table.ts'
 
 /**

@@ -7,15 +7,15 @@
 // `host-changed` waits for the next host's first write. That write overrules whatever the old host
 // does later, so the state then shows whether the move counts.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import {
   includesVersion,
   isVersion,
   type StoredState,
   termOf,
-} from '../../../protocol/documents/game.ts'
-import { type Alarm, nowMs, setAlarm } from '../../core/index.ts'
+} from '../../protocol/games/game.ts'
+import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
 import {
   type DoneReply,
   GAME_NAME,

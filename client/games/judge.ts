@@ -4,8 +4,8 @@
 // A new host syncs, and then writes everything again under its own term. From then on, nothing that
 // an earlier host writes can surface (see host-map.ts).
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import {
   addNewFields,
   assignSeats,
@@ -18,8 +18,8 @@ import {
   toSeats,
   toStoredState,
   type Version,
-} from '../../../protocol/documents/game.ts'
-import { isLaterTerm } from '../../../protocol/documents/host-writes.ts'
+} from '../../protocol/games/game.ts'
+import { isLaterTerm } from '../../protocol/documents/host-writes.ts'
 import {
   type Alarm,
   type Fields,
@@ -27,7 +27,7 @@ import {
   nowMs,
   type RoomPeer,
   setAlarm,
-} from '../../core/index.ts'
+} from '../core/index.ts'
 import type { GameMoveInfo } from './api.ts'
 import { listTabs, playerOf } from './attendance.ts'
 import { Publisher } from './publisher.ts'
