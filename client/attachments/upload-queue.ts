@@ -161,7 +161,9 @@ export class UploadQueue {
     return this.#host.storage.commit(this.#prepareRemoval(entry))
   }
 
-  /** Deletes the file's content, and keeps its reference under a key that `signOut()` recognizes. */
+  /**
+   * Deletes the file's content, and keeps its reference under a key that `signOut()` recognizes.
+   */
   markDetached(entry: QueuedFile): Promise<void> {
     const id = DETACHED_FILE_MARK + entry.attachment.id
     const changes = this.#prepareRemoval(entry)

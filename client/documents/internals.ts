@@ -6,7 +6,8 @@ import { getApplicationDocument } from './document-api.ts'
 /**
  * Resolves once the client is ready, `id` is set, and `doc` has everything that this device has
  * stored. Unlike `ready`, it does not wait for the edge if the user opens one of their own
- * documents by name and this device has no copy. Rejects with the cause if the document closes first.
+ * documents by name and this device has no copy. Rejects with the cause if the document closes
+ * first.
  */
 export async function whenLoaded(document: PrivateDocument): Promise<void> {
   await getApplicationDocument(document, 'whenLoaded').whenAdmitted
@@ -27,7 +28,7 @@ export async function whenStored(document: PrivateDocument): Promise<void> {
     }
   }
 
-  const stop = document.on('status', check)
+  const stop = engine.document.on('status', check)
   document.signal.addEventListener('abort', check)
   check()
   await promise

@@ -6,6 +6,7 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { isLaterTerm } from '../../protocol/documents/host-writes.ts'
 import {
   addNewFields,
   assignSeats,
@@ -19,7 +20,6 @@ import {
   toStoredState,
   type Version,
 } from '../../protocol/games/game.ts'
-import { isLaterTerm } from '../../protocol/documents/host-writes.ts'
 import {
   type Alarm,
   type Fields,

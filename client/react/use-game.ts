@@ -4,7 +4,13 @@
 // host, and must then go on running the others' moves. So a room has one game, until it closes.
 
 import { useEffect } from 'react'
-import { type DeclaredPresence, type Fields, loadCode, logToConsole, type Room } from '../core/index.ts'
+import {
+  type DeclaredPresence,
+  type Fields,
+  loadCode,
+  logToConsole,
+  type Room,
+} from '../core/index.ts'
 import type { Game, GameMove, GameOptions, GamePublishOptions } from '../games/index.ts'
 import { useValue } from './use-events.ts'
 import { useFeatureHandle, waitUntilReady } from './use-handle.ts'

@@ -55,7 +55,12 @@ export function Conversation({ history, me, userId }: Props) {
         empty={`This is the start of your conversation with ${name}.`}
       />
       <Problem error={error ?? history?.error ?? sentPhotos?.error} />
-      <Composer label={`Message ${name}`} disabled={!history || !sentPhotos} takesPhotos onSend={send} />
+      <Composer
+        label={`Message ${name}`}
+        disabled={!history || !sentPhotos}
+        takesPhotos
+        onSend={send}
+      />
     </>
   )
 }

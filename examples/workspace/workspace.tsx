@@ -2,13 +2,7 @@
 // with its document, direct messages and transfers.
 import { useState } from 'react'
 import { useMailHistory } from 'waypost/experimental/react'
-import {
-  useDocument,
-  useRetry,
-  useRoom,
-  useTransfers,
-  useWaypost,
-} from 'waypost/react'
+import { useDocument, useRetry, useRoom, useTransfers, useWaypost } from 'waypost/react'
 import { Board } from './board.tsx'
 import { Chat } from './chat.tsx'
 import { Empty, Problem, useRoute } from './components.tsx'

@@ -225,6 +225,20 @@ for (const { platform, partner } of PAIRS) {
       )
     })
 
+    it('waypost/experimental/games runs the moves of both players', async () => {
+      await meet(unique('room'), { password: 'the password of the game' })
+      const totals = await both((peer) => peer.addInGame(1))
+      expect(totals.sort()).toEqual([1, 2])
+    })
+
+    it('waypost/experimental/mail-history lists both sides of a conversation', async () => {
+      await both(hasMailbox)
+      await both((peer) => peer.openHistory())
+      await both((peer, other, name) => peer.sendKept(name, idOf(other)))
+      await both((peer) => expect.poll(() => peer.history()).toEqual(['ada', 'bob']))
+      await both((peer) => peer.closeHistory())
+    })
+
     it('waypost/dht resolves names, and fetches content from the edge and from the peer', async () => {
       await meet()
 

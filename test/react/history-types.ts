@@ -2,8 +2,8 @@
 // compiles this file, and nothing runs it.
 
 import { expectTypeOf } from 'vitest'
-import { openMailHistory } from '../../client/mail-history/index.ts'
 import type { Waypost } from '../../client/index.ts'
+import { openMailHistory } from '../../client/mail-history/index.ts'
 import { useConversation, useMailHistory } from '../../client/react/experimental.ts'
 
 type Note = { text: string; sentAt: Date }

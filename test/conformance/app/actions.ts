@@ -11,6 +11,7 @@ import { type Compute, openCompute } from '../../../client/compute/index.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/dag/index.ts'
 import { openDht } from '../../../client/dht.ts'
 import { openDocument, type SharedDocument } from '../../../client/documents/index.ts'
+import { joinGame } from '../../../client/games/index.ts'
 import {
   identities,
   type PeerId,
@@ -19,6 +20,7 @@ import {
   WaypostError,
 } from '../../../client/index.ts'
 import { disablePush, enablePush } from '../../../client/mail.ts'
+import { type MailHistory, openMailHistory } from '../../../client/mail-history/index.ts'
 import { configure, type HeldLink, hold } from '../../../client/network.ts'
 import { openPrivateRoutes, type PrivateRoutes } from '../../../client/private/index.ts'
 import { createIdentitySecret, createToken } from '../../../client/server/index.ts'
@@ -44,6 +46,7 @@ let environment: Environment
 let held: HeldLink
 let topic: Topic<string>
 let notes: SharedDocument
+let history: MailHistory
 let compute: Compute
 let agreement: Agreement
 let dag: Dag
@@ -122,6 +125,23 @@ export const actions = {
   write: (key: string, value: string) => void notes.doc.getMap('notes').set(key, value),
   read: () => notes.doc.getMap('notes').toJSON(),
   saved: () => notes.saved,
+
+  /** Resolves to the game's total after this move. */
+  async addInGame(points: number) {
+    const game = await joinGame(room, {
+      initial: () => ({ total: 0 }),
+      moves: { add: (state, amount: number) => (state.total += amount) },
+    })
+    return game.move('add', points)
+  },
+
+  async openHistory() {
+    history = await openMailHistory(waypost, 'kept')
+  },
+  sendKept: async (text: string, to: PeerId) =>
+    void (await waypost.channel('kept').send(text, { to })),
+  history: () => history.messages.map(({ content }) => content).sort(),
+  closeHistory: () => history.close(),
 
   async put(size: number) {
     const dht = await openDht(waypost)

@@ -22,7 +22,16 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   'peer-exchange': ['dht'],
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
-  react: ['agreement', 'attachments', 'documents', 'games', 'mail', 'mail-history', 'topics', 'users'],
+  react: [
+    'agreement',
+    'attachments',
+    'documents',
+    'games',
+    'mail',
+    'mail-history',
+    'topics',
+    'users',
+  ],
   server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }
