@@ -7,7 +7,7 @@
 import type * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isUnguessable } from '../../protocol/documents/crypto/password.ts'
+import { isUnguessable } from '../../protocol/core/crypto/passphrase-key.ts'
 import type { Waypost } from '../core/index.ts'
 import {
   delayClientUntil,

@@ -1,6 +1,6 @@
 // Lists the attachments (uploaded files) that belong to a document, so that document-log.ts can
 // delete them together with it. Each file is stored in an object of its own, so that a large file
-// never delays an edit. An upload expires unless a document *adopts* it, and *detaching* it from
+// never delays an edit. An upload expires unless a document adopts it, and detaching it from
 // the document makes it expire again.
 
 import { getAttachment } from '../../protocol/attachments/service.ts'

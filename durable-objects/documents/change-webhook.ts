@@ -143,7 +143,7 @@ class ChangeWebhook {
 
 /**
  * Returns undefined if the server need not hear of this entry. It can open only the documents that
- * it has created, in which users write through a shared *group* slot. A room with a password has a
+ * it has created, in which users write through a group's slot. A room with a password has a
  * document without groups.
  *
  * A modified client can make up a document with groups, in a room in which it may write. So we

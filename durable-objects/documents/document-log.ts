@@ -1,29 +1,24 @@
-// The Durable Object of one shared document. It owns the sockets and the storage, and connects them
-// to the parts that do the work:
-//
-// - `LogServer` implements the document's protocol, and gets the clients' frames.
-// - `AttachmentList` keeps track of the document's attachments, for the Worker.
-// - `ShareList` is used only if the document is a user's private list of documents. It keeps the
-//   *shares*, which announce the documents that this user has not opened yet.
-// - `ChangeWebhook` tells the application's server about changes to a room's document.
-// - `IdleExpiry` and `DocumentEraser` erase the document once it is unused or deleted.
+// The Durable Object of one shared document. It owns the sockets with their limits and budgets, and
+// passes their frames to log-server.ts. It also answers the Worker's calls about attachments and
+// shares, and erases the document once it is deleted or unused.
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
-//
-// A client's rights come from its *slot* in the document's signed roster of members. If the edge
-// requires tokens, they are also limited by the *lease* of its socket.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import type { DeclaredClaims } from '../../protocol/core/base/declarations.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Rate } from '../../protocol/core/base/token-bucket.ts'
+import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
+import { fromStoredPayer, isAccount, type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   type DocumentFrame,
@@ -35,6 +30,7 @@ import {
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
 import type { Share } from '../../protocol/documents/shares.ts'
+import { findOwner } from '../../protocol/users/shards.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
@@ -46,22 +42,58 @@ import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { AttachmentList } from './attachment-list.ts'
 import { createChangeWebhook, type WebhookSettings } from './change-webhook.ts'
-import { DocumentEraser } from './document-eraser.ts'
-import { IdleExpiry } from './idle-expiry.ts'
-import type { LogClient } from './log-client.ts'
+import type { KeyStatus, LogClient, SocketRecord } from './log-client.ts'
 import { LogServer } from './log-server.ts'
 import { ShareList } from './share-list.ts'
-import { createSocketClient, lookUpKeyStatus, type StoredSocketRecord } from './socket-client.ts'
-import { chooseSocketToEvict } from './socket-eviction.ts'
-import {
-  baseCost,
-  DOCUMENT_COST,
-  DOCUMENT_FRAME_BYTES_MAX,
-  DOCUMENT_RATE,
-  DOCUMENT_SILENCE_MS,
-  DOCUMENT_SOCKETS_MAX,
-  DOCUMENT_UNREAD_BYTES_MAX,
-} from './socket-limits.ts'
+
+/**
+ * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
+ * member. A larger frame closes the socket with `too-large`.
+ */
+const FRAME_BYTES_MAX = 640 * KIB
+
+/**
+ * Maximum number of sockets per document, which limits how many copies of a relayed frame are sent.
+ * It is enough for all peers of a full room and the application's server.
+ */
+const SOCKETS_MAX = 1_024
+
+/**
+ * The object restarts if its sockets have this many unread bytes in total. An individual slow
+ * socket is closed much earlier.
+ */
+const UNREAD_BYTES_MAX = 32 * MIB
+
+/**
+ * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`,
+ * and its client reconnects.
+ */
+const SOCKET_RATE: Rate = { perSecond: 200, burst: 2_000 }
+
+/** How many tokens of `SOCKET_RATE` a frame costs, by its kind and for each of its bytes. */
+const TOKENS_BY_KIND: Partial<Record<DocumentFrame['kind'], number>> = {
+  edit: 1,
+  presence: 1,
+  append: 20,
+  appendRun: 20,
+}
+const TOKENS_FOR_OTHER_KINDS = 4
+const TOKENS_PER_BYTE = 1 / (32 * KIB)
+
+/**
+ * When a client requests a sweep, sockets that have not pinged for this long are closed. The
+ * remaining clients then remove the presence of the closed sockets.
+ */
+const SILENCE_MS = 30_000
+
+const EXPIRY_KEY = 'expiresAtMs'
+/** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
+const NO_EXPIRY = 0
+/** We set the expiry 1% late, so that it is rewritten at most once in 1% of the idle period. */
+const EXPIRY_MARGIN_FACTOR = 1.01
+const RENEWAL_COST = { rows: 1, bytes: 0, retentionDays: ASSUMED_LIFETIME_DAYS }
+/** If attachments cannot be erased, we try again after this time. */
+const ATTACHMENTS_RETRY_MS = HOUR_MS
 
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
@@ -71,47 +103,49 @@ interface LogSettings
     WebhookSettings,
     RawValuesOf<typeof SETTINGS> {}
 
+/** What a socket keeps while the object hibernates. */
+interface StoredSocketRecord extends SocketRecord {
+  readonly connectionId: string
+}
+
+interface ShownUser {
+  readonly userId?: string | undefined
+  readonly claims?: DeclaredClaims | undefined
+}
+
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
     binding: 'DOCUMENT_LOGS',
     version: 1,
-    unreadMax: DOCUMENT_UNREAD_BYTES_MAX,
-    silenceMs: DOCUMENT_SILENCE_MS,
+    unreadMax: UNREAD_BYTES_MAX,
+    silenceMs: SILENCE_MS,
     restore: (record, socket) => this.#addClient(socket, record as StoredSocketRecord),
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
-  readonly #budget = new Budget(
-    this.env,
-    networkOfRoom(this.ctx.id.name ?? ''),
-    Date.now,
-    logFailure,
-  )
+  readonly #network = networkOfRoom(this.ctx.id.name ?? '')
+  readonly #budget = new Budget(this.env, this.#network, Date.now, logFailure)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
-  readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendLiveFrame(frame))
-  readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
-  readonly #eraser = new DocumentEraser({
-    alarm: this.#alarm,
-    budget: this.#budget,
-    attachments: this.#attachments,
-    idleExpiry: this.#idleExpiry,
-    server: () => this.#server,
-    eraseEverything: () => this.#eraseEverything(),
+  readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => {
+    this.sockets.closeExpired()
+    this.#server.broadcast(frame)
   })
   readonly #webhook = createChangeWebhook(this.ctx, this.env, {
     alarm: this.#alarm,
     budget: this.#budget,
   })
   #server: LogServer = this.#createServer()
+  /** Only its sockets tell an object whether the edge has logins. */
+  #edgeHasLogins = false
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
 
     // Sockets stay open while the object hibernates, so a new instance may already have some.
     for (const socket of this.sockets.all.keys()) {
-      this.#idleExpiry.recordSocket({ hasLogin: this.sockets.leaseOf(socket) !== undefined })
+      this.#edgeHasLogins = this.sockets.leaseOf(socket) !== undefined
     }
   }
 
@@ -133,8 +167,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
         this.#webhook?.recordEntry(client, entry, this.#server.log.roster),
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
-        this.#idleExpiry.recordUse(budget.payer())
-        this.#eraser.scheduleErasure()
+        this.#renewExpiry(budget.payer())
+        this.#alarm.noLaterThan(this.#server.pendingErasureAtMs)
         this.#webhook?.ensureAlarm()
       },
     })
@@ -156,11 +190,11 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return BUSY
     }
 
-    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
+    if (sockets.all.size >= SOCKETS_MAX) {
       this.#evictSocket()
     }
 
-    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
+    if (sockets.all.size >= SOCKETS_MAX) {
       return BUSY
     }
 
@@ -174,7 +208,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       address: randomU32(Math.random), // Names this socket in the frames that the others get.
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
-    this.#idleExpiry.recordSocket({ hasLogin: upgrade.lease !== undefined })
+    this.#edgeHasLogins = upgrade.lease !== undefined
     const client = this.#addClient(upgrade.socket, record)
     const noExtraTags = {}
     sockets.add(upgrade, client, noExtraTags, record)
@@ -202,7 +236,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) {
+    if (bytes.length > FRAME_BYTES_MAX) {
       this.sockets.close(socket, 'too-large')
       return
     }
@@ -213,8 +247,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    const cost = baseCost(frame) + bytes.length * DOCUMENT_COST.perByte
-    if (!this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost)) {
+    const cost = (TOKENS_BY_KIND[frame.kind] ?? TOKENS_FOR_OTHER_KINDS) + bytes.length * TOKENS_PER_BYTE
+    if (!this.sockets.spendOrClose(socket, SOCKET_RATE, cost)) {
       return
     }
 
@@ -262,17 +296,75 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
+  /** Presents a socket to the server. On an edge with logins, its lease has its user and rights. */
   #addClient(socket: WebSocket, record: StoredSocketRecord): LogClient {
-    const host = { ctx: this.ctx, env: this.env, sockets: this.sockets, budget: this.#budget }
-    const client = createSocketClient(host, socket, record)
-    this.#server.add(client)
+    const { sockets } = this
+    const peerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
+    const payer = () => fromStoredPayer(sockets.tagsOf(socket))
 
+    const client: LogClient = {
+      record,
+      peerId,
+      save: () => sockets.save(socket, record),
+      send: (frame) => void sockets.send(socket, frame),
+      close: (refusal) => sockets.close(socket, refusal),
+      sender: () => ({
+        id: peerIdText(peerId()),
+        connectionId: record.connectionId,
+        ...describeUser(sockets.leaseOf(socket)),
+      }),
+      deniedRights: () => sockets.leaseOf(socket)?.denied ?? 0,
+      confirmAccess: () => sockets.confirmAccess(socket),
+      lookUpKeyStatus: (keyId) => this.#lookUpKeyStatus(keyId, sockets.leaseOf(socket)),
+      budget: {
+        payer,
+        // Documents have no expiry date, so we charge for an assumed lifetime.
+        pay: (amount, options) => {
+          const account = options?.mayUseReserve ? withReserve(payer()) : payer()
+          return this.#budget.pay(account, { ...amount, retentionDays: ASSUMED_LIFETIME_DAYS })
+        },
+        refund: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
+      },
+    }
+
+    this.#server.add(client)
     return client
   }
 
-  /** Makes room for a new socket if it can, so that one member cannot lock out the admin. */
+  /** Checks in the user directory whether the lease's user may use this identity's key. */
+  async #lookUpKeyStatus(peerId: Uint8Array, lease: Lease | undefined): Promise<KeyStatus> {
+  // An edge without logins has no users that a key could belong to.
+  if (lease === undefined) {
+    return 'usable'
+  }
+
+  const id = peerIdText(peerId)
+  const owner = await findOwner(this.env, this.#network, id)
+  if (owner === undefined || owner.userId === lease.grant?.userId) {
+    return 'usable'
+  }
+
+  // The directory also finds the owners of earlier keys. `owner.id` is that of the current one.
+  const wasReplaced = owner.id !== id
+  const mayBeStolen = owner.isKeyExposed || wasReplaced
+  return mayBeStolen ? 'exposed' : 'foreign'
+}
+
+  /**
+   * Makes room for a new socket if it can, so that one member cannot lock out the admin. It closes
+   * a socket that has not authenticated, or else one of the member who has the most.
+   */
   #evictSocket(): void {
-    const socket = chooseSocketToEvict(this.sockets.all, this.#server.log)
+    const clients = this.sockets.all
+    const bySlot = Map.groupBy(clients.keys(), (socket) => clients.get(socket)?.record.slot)
+    const [largestGroup] = [...bySlot.values()].sort((a, b) => b.length - a.length)
+
+    // The users of a document that is shared by password count as one member, and its roster never
+    // changes. Their sockets are not evicted, since they would only replace each other.
+    const mayEvictMember = this.#server.log.roster.version > 1
+    const candidates = bySlot.get(undefined) ?? (mayEvictMember ? largestGroup : undefined)
+
+    const socket = candidates?.at(-1)
     if (socket !== undefined) {
       this.sockets.close(socket, 'edge-busy')
     }
@@ -298,7 +390,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
     const caller = {
       peerId: () => peer,
-      lookUpKeyStatus: (id: Uint8Array) => lookUpKeyStatus(this.ctx, this.env, id, lease),
+      lookUpKeyStatus: (id: Uint8Array) => this.#lookUpKeyStatus(id, lease),
     }
 
     return this.#server.isWriter(accessKey, caller)
@@ -341,12 +433,52 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#shares.delete(document, sender)
   }
 
-  #sendLiveFrame(frame: Uint8Array): void {
-    this.sockets.closeExpired()
-    for (const client of this.sockets.all.values()) {
-      if (client.record.getsLiveFrames) {
-        client.send(frame)
+  // ---- the expiry of unused documents, on an edge without logins --------------------------------
+
+  /** Undefined if the document does not expire. */
+  get #expiresAtMs(): number | undefined {
+    return this.ctx.storage.kv.get<number>(EXPIRY_KEY)
+  }
+
+  get #idleMs(): number {
+    return readSettings(SETTINGS, this.env).DOCUMENT_IDLE_MS
+  }
+
+  /**
+   * Postpones the expiry because the document has been used. The write is charged to the storage
+   * budget, so that one address cannot keep any number of documents alive for free. Storing the
+   * first expiry time is included in the cost of creating the document.
+   */
+  #renewExpiry(payer: Payer): void {
+    const expiresAtMs = this.#expiresAtMs
+    const needsRenewal = expiresAtMs !== undefined && expiresAtMs < Date.now() + this.#idleMs
+    const mustPay = needsRenewal && isAccount(payer)
+    if (!mustPay) {
+      return this.#postponeExpiry()
+    }
+
+    const postponing = this.#budget.tryToPay(payer, RENEWAL_COST).then((isPaid) => {
+      if (isPaid) {
+        this.#postponeExpiry()
       }
+    })
+
+    this.ctx.waitUntil(postponing)
+  }
+
+  /** Moves the expiry to one idle period from now, or removes it if there must be none. */
+  #postponeExpiry(): void {
+    const { kv } = this.ctx.storage
+    const idleMs = this.#idleMs
+
+    if (idleMs === NO_EXPIRY || this.#edgeHasLogins) {
+      if (this.#expiresAtMs !== undefined) {
+        kv.delete(EXPIRY_KEY)
+      }
+    } else if ((this.#expiresAtMs ?? 0) < Date.now() + idleMs) {
+      const expiresAtMs = Date.now() + Math.ceil(idleMs * EXPIRY_MARGIN_FACTOR)
+      kv.put(EXPIRY_KEY, expiresAtMs)
+      this.#alarm.noLaterThan(expiresAtMs)
     }
   }
 
@@ -355,7 +487,47 @@ export class DocumentLog extends SocketObject<LogSettings> {
   override async alarm(): Promise<void> {
     this.#alarm.onFired()
     this.sockets.closeExpired()
-    await Promise.all([this.#webhook?.callIfDue(), this.#eraser.eraseWhatIsDue()])
+    await Promise.all([this.#webhook?.callIfDue(), this.#eraseWhatIsDue()])
+  }
+
+  /**
+   * Erases the content and the attachments once a deletion is final, and the whole object once it
+   * has expired. Otherwise it sets the alarm for those times.
+   */
+  async #eraseWhatIsDue(): Promise<void> {
+    const freedBytes = await this.#server.eraseIfDue()
+    await this.#budget.release(freedBytes)
+
+    const hasAttachmentsToErase = () => this.#server.isDeletionFinal && !this.#attachments.isEmpty
+    if (!hasAttachmentsToErase()) {
+      this.#alarm.noLaterThan(this.#server.pendingErasureAtMs)
+    }
+
+    // This is not an `else`, because the check reads the clock. If the deletion has become final
+    // since the check above, no alarm may have been set, so we must start on the attachments now.
+    if (hasAttachmentsToErase()) {
+      return this.#eraseAttachmentBatch()
+    }
+
+    if (this.#idleMs === NO_EXPIRY || this.#server.isInUse) {
+      this.#postponeExpiry()
+    }
+
+    const expiresAtMs = this.#expiresAtMs
+    if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
+      return this.#alarm.noLaterThan(expiresAtMs)
+    }
+
+    // Attachments are stored in other objects. They go first, while we still have their list.
+    return this.#attachments.isEmpty ? this.#eraseEverything() : this.#eraseAttachmentBatch()
+  }
+
+  async #eraseAttachmentBatch(): Promise<void> {
+    // We set the alarm for a retry first, in case the batch throws. If the batch succeeds, we bring
+    // the alarm forward to continue with the next one.
+    this.#alarm.noLaterThan(Date.now() + ATTACHMENTS_RETRY_MS)
+    await this.#attachments.deleteBatch()
+    this.#alarm.noLaterThan(Date.now() + SECOND_MS)
   }
 
   /** Erases the catalogue of a user who is being erased, with the shares that wait in it. */
@@ -381,4 +553,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
       this.#server = this.#createServer()
     })
   }
+}
+
+/**
+ * Returns what the other members see of the socket's user. In a room's document, that is the id and
+ * the claims in `lease.user`. Elsewhere it is only the user id from the socket's token.
+ */
+function describeUser(lease: Lease | undefined): ShownUser {
+  const shown: ShownUser = JSON.parse(lease?.user || '{}')
+  return { userId: shown.userId ?? lease?.grant?.userId, claims: shown.claims }
 }

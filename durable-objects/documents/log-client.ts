@@ -1,14 +1,27 @@
-// One socket of a document, as log-server.ts sees it. socket-client.ts implements this interface
-// for a real WebSocket, and the simulator has its own implementation.
-//
-// The edge stores a document as a *log* of encrypted entries. A *slot* is a member's place in the
-// document's signed list of members, the *roster*.
+// One socket of a document, as log-server.ts sees it. document-log.ts implements this interface for
+// a real WebSocket.
 
 import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
-import type { LogCaller } from './log-caller.ts'
+
+/**
+ * Whether the caller's user may use an identity's key.
+ * - `usable`: the key belongs to this user, or to no user.
+ * - `foreign`: it belongs to another user.
+ * - `exposed`: it belongs to another user, who has replaced it or has removed a device that holds
+ *   it. It may therefore have been stolen.
+ */
+export type KeyStatus = 'usable' | 'foreign' | 'exposed'
+
+/** Whoever has made a request, over a socket or over HTTP. */
+export interface LogCaller {
+  /** The peer id with which the caller has authenticated to the edge. */
+  peerId(): Uint8Array
+  /** Checks in the user directory whose identity has this peer id. */
+  lookUpKeyStatus(peerId: Uint8Array): Promise<KeyStatus>
+}
 
 /** The state of a socket that survives hibernation. */
 export interface SocketRecord {
@@ -30,10 +43,10 @@ export interface SocketRecord {
 }
 
 /** The daily storage budget that a socket's writes count against. */
-export interface StorageBudget {
+interface StorageBudget {
   /**
    * Rejects with `quota` if the budget is used up. A write that revokes somebody's access may
-   * also use an extra budget, the *reserve*.
+   * also use an extra budget, the reserve.
    */
   pay(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
   /** Gives back bytes that the document no longer occupies. */
@@ -55,8 +68,4 @@ export interface LogClient extends LogCaller {
   /** Resolves to false, and closes the socket, if its user may have lost access. */
   confirmAccess(): Promise<boolean>
   budget: StorageBudget
-}
-
-export function hasRight(client: LogClient, right: 'send' | 'presence'): boolean {
-  return (client.deniedRights() & DENIED[right]) === 0
 }

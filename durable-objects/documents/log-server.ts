@@ -1,49 +1,68 @@
-// The edge's side of one document's protocol, which protocol/documents/README.md specifies.
-// document-log.ts passes each socket's frames to `receive`. This class uses no platform APIs, so it
-// also runs in the simulator.
+// The edge's side of one document's protocol, which protocol/documents/README.md specifies: who may
+// do what, reading, appending, compacting, changing the roster, and relaying live frames. The server
+// cannot decrypt anything, so it checks only authors and sizes. It uses no platform APIs.
 //
-// The server cannot decrypt anything. It serves the document's log in pages (log-feed.ts), and
-// relays the *live* frames that are not stored (live-relay.ts). It stores edits and the snapshots
-// called *checkpoints* (log-appender.ts), and changes to the signed roster, which has a *slot* for
-// each member (roster-appender.ts).
+// 1. Requests run one at a time, so the log and the roster do not change across an `await`.
+// 2. A write is paid for before it is stored. If the client's budget is used up, `pay` throws, and
+//    the answer is `quota`.
+// 3. A client's rights are those of its slot in the roster, limited by those of its token.
 
-import { WireError } from '../../protocol/core/base/bytes.ts'
+import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { NEVER } from '../../protocol/core/base/units.ts'
+import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { isRosterEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import {
+  type EntryKind,
+  isRosterEntry,
+  type LogEntry,
+  needsSendRight,
+} from '../../protocol/documents/entry.ts'
+import { readBlobName, readLogPosition } from '../../protocol/documents/entry-bodies.ts'
 import {
   type AppendRequest,
+  DENIALS,
+  type Denial,
   type DocumentFrame,
   type DownloadRequest,
   documentFrame,
   encodePageFrame,
+  encodeSender,
   type LogPage,
   parseDocumentRequest,
+  RELAYED_PRESENCE,
   RESULTS,
   type ReadRequest,
   type RequestResult,
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
-import { WritePauses } from '../../protocol/documents/write-pauses.ts'
-import type { Rows } from './entry-rows.ts'
-import { LiveRelay } from './live-relay.ts'
-import { hasWrongRole, isLogDenial, LogAccess } from './log-access.ts'
-import { LogAppender } from './log-appender.ts'
-import type { LogCaller } from './log-caller.ts'
-import type { LogClient } from './log-client.ts'
-import { LogFeed } from './log-feed.ts'
-import { LogStore } from './log-store.ts'
-import { RosterAppender } from './roster-appender.ts'
-import { addUploadPart, dropUpload, uploadedParts } from './uploads.ts'
+import {
+  BLOB_BYTES_MAX,
+  CHUNK_BYTES,
+  INVITATION_LIFETIME_MS,
+  LIVE_BYTES_MAX,
+  REMOVAL_PAUSE_MS,
+} from '../../protocol/documents/limits.ts'
+import { type RosterChange, type RosterSlot, slotKind } from '../../protocol/documents/roster-slot.ts'
+import type { KeyStatus, LogCaller, LogClient } from './log-client.ts'
+import { LogStore, type Rows, storageCost, storedBytes } from './log-store.ts'
+import { isPrepaidRemoval, mayUseReserve, runCost, unpaidEnvelopeBytes } from './roster-costs.ts'
+import { addUploadPart, matchesBlobName, takeUpload } from './uploads.ts'
 
-export interface LogServerOptions {
+/** Encryption overhead allowed for in a live frame: the nonce, tag, MAC and signature. */
+const SEAL_OVERHEAD_BYTES = 128
+
+/** What the server needs from the object that it runs in. */
+interface LogHost {
   readonly rows: Rows
   readonly suite: PlatformSuite
   readonly bytesMax: number
+  /** The number of entries at which a checkpoint is due. */
   readonly checkpointEntries: number
   nowMs(): number
   /** Called whenever a member reads or changes the document. */
@@ -56,129 +75,74 @@ export interface LogServerOptions {
 
 export class LogServer {
   readonly log: LogStore
-  readonly #clients = new Set<LogClient>()
-  readonly #options: LogServerOptions
-  readonly #access: LogAccess
-  readonly #live: LiveRelay
+  readonly clients = new Set<LogClient>()
+  readonly #host: LogHost
   readonly #requests = new SerialQueue()
-  readonly #pauses = new WritePauses()
-  readonly #feed: LogFeed
-  readonly #logAppender: LogAppender
-  readonly #rosterAppender: RosterAppender
+  /**
+   * A socket's first presence frame includes its `Sender`, which identifies its peer and user. This
+   * set holds the sockets whose `Sender` all others have received. It is lost in hibernation, after
+   * which we simply send each `Sender` again.
+   */
+  readonly #introduced = new Set<LogClient>()
 
-  constructor(options: LogServerOptions) {
-    this.#options = options
-    this.log = new LogStore(options.rows)
-    this.#access = new LogAccess(this.log, options)
-    this.#live = new LiveRelay(this.#clients, this.#access)
+  // An admin must have read the whole log to remove a member. These two pauses keep a malicious
+  // writer from avoiding its removal by changing the log all the time.
 
-    const isDeletionFinal = () => this.isDeletionFinal
-    const commonOptions = { ...options, log: this.log, access: this.#access, isDeletionFinal }
-    this.#feed = new LogFeed({ ...commonOptions, clients: this.#clients, live: this.#live })
+  /** Until then, only admins may replace the checkpoint, because one of them is still reading. */
+  #adminReadsUntilMs = 0
+  /** Until then, we accept no edits or checkpoints, so that an admin can retry a removal. */
+  #pausedUntilMs = 0
 
-    const appenderOptions = { ...commonOptions, feed: this.#feed, pauses: this.#pauses }
-    this.#logAppender = new LogAppender(appenderOptions)
-    this.#rosterAppender = new RosterAppender(appenderOptions)
+  constructor(host: LogHost) {
+    this.#host = host
+    this.log = new LogStore(host.rows)
   }
 
-  /**
-   * Relays live frames immediately. Requests are queued, because verifying them is asynchronous.
-   */
+  add(client: LogClient): void {
+    this.clients.add(client)
+  }
+
+  remove(client: LogClient): void {
+    this.clients.delete(client)
+    this.#introduced.delete(client)
+    takeUpload(client)
+    this.#leaveRelay(client)
+  }
+
+  /** Relays live frames at once. Requests are queued, because verifying them is asynchronous. */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
     const isLive = frame.kind === 'edit' || frame.kind === 'presence'
     if (isLive) {
-      this.#live.relay(client, frame)
+      this.#relay(client, frame)
       return undefined
     }
 
     return this.#requests.run(async () => {
       try {
-        if (this.#clients.has(client)) {
+        if (this.clients.has(client)) {
           await this.#handleRequest(client, frame)
         }
       } catch (error) {
-        if (!(error instanceof WireError)) {
+        if (error instanceof WireError) {
+          client.close('malformed')
+        } else if (findQuotaProblem(error) !== undefined && isAppend(frame)) {
+          respond(client, 'quota')
+        } else {
           throw error
         }
-
-        client.close('malformed')
       }
     })
-  }
-
-  get clients(): ReadonlySet<LogClient> {
-    return this.#clients
-  }
-
-  /** True while any member has the document open. */
-  get isInUse(): boolean {
-    return [...this.#clients].some(({ record }) => record.getsLiveFrames)
-  }
-
-  add(client: LogClient): void {
-    this.#clients.add(client)
-  }
-
-  remove(client: LogClient): void {
-    this.#clients.delete(client)
-    dropUpload(client)
-    this.#live.remove(client)
-  }
-
-  /** True once a deleted document can no longer be undeleted. */
-  get isDeletionFinal(): boolean {
-    return this.#options.nowMs() >= (this.log.rosterStore.erasesAtMs ?? NEVER)
-  }
-
-  /** When to call `eraseIfDue`. Undefined if the document is not deleted, or is already erased. */
-  get pendingErasureAtMs(): number | undefined {
-    const isErased = this.isDeletionFinal && !this.#hasContent
-    return isErased ? undefined : this.log.rosterStore.erasesAtMs
-  }
-
-  get #hasContent(): boolean {
-    return this.log.head.seq > 0
-  }
-
-  /** Erases the content if the document was deleted a week ago. Resolves to the bytes freed. */
-  eraseIfDue(): Promise<number> {
-    return this.#requests.run(async () => {
-      return this.isDeletionFinal && this.#hasContent ? this.log.deleteContent() : 0
-    })
-  }
-
-  /** Checks write access for a request that has no socket, such as an attachment's upload. */
-  isWriter(accessKey: Uint8Array, caller: LogCaller): Promise<boolean> {
-    return this.#access.hasWriterRole(accessKey, caller)
-  }
-
-  /** Call this when a client's rights or claims have changed. */
-  reviewAccess(client: LogClient): void {
-    const slot = this.#access.findMember(client)
-    if (slot !== undefined && hasWrongRole(client, slot)) {
-      this.#feed.deny(client, 'wrong-role')
-      return
-    }
-
-    this.#live.announceNewAccess(client)
   }
 
   async #handleRequest(client: LogClient, frame: DocumentFrame): Promise<void> {
-    const respond = (result: RequestResult, bytes?: Uint8Array) =>
-      client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
-
-    // These two checks come before decoding, so they also apply to a malformed request.
-    const isWrite = frame.kind === 'append' || frame.kind === 'appendRun'
-    if (isWrite) {
-      // If the user has lost access, `confirmAccess` closes the socket, so no answer is needed.
-      const hasAccess = await client.confirmAccess()
-      if (!hasAccess) {
-        return
-      }
+    // These two checks come before decoding, so they also apply to a malformed request. If the user
+    // has lost access, `confirmAccess` closes the socket, so no answer is needed.
+    if (isAppend(frame) && !(await client.confirmAccess())) {
+      return
     }
 
-    if (frame.kind === 'readVersion' && !this.#access.isAdmin(client)) {
-      return respond('not-allowed')
+    if (frame.kind === 'readVersion' && !this.#isAdmin(client)) {
+      return respond(client, 'not-allowed')
     }
 
     const request = parseDocumentRequest(frame)
@@ -187,31 +151,34 @@ export class LogServer {
         return this.#read(client, request.read)
 
       case 'append':
-        return respond(await this.#append(client, request).catch(asQuotaResult))
+        return respond(client, await this.#append(client, request))
 
-      case 'appendRun':
-        return respond(await this.#appendRun(client, request.entries).catch(asQuotaResult))
+      case 'appendRun': {
+        const signatures = this.#signaturesFor(client)
+        const run = await Promise.all(request.entries.map((bytes) => signatures.parse(bytes)))
+        return respond(client, await this.#appendToRoster(client, run, signatures))
+      }
 
       // Requests are handled in order, so this reply shows that all earlier ones are done.
       case 'barrier':
-        return respond('ok')
+        return respond(client, 'ok')
 
       case 'upload': {
         const { partIndex, part } = request
-        const mayWrite = this.#access.mayWrite(client)
-        return respond(mayWrite ? addUploadPart(client, partIndex, part) : 'not-allowed')
+        const mayWrite = this.#mayWrite(client)
+        return respond(client, mayWrite ? addUploadPart(client, partIndex, part) : 'not-allowed')
       }
 
       case 'download':
       case 'downloadCheckpoint': {
         const part = this.#download(client, request)
-        return respond(part ? 'ok' : 'stale', part)
+        return respond(client, part ? 'ok' : 'stale', part)
       }
 
       case 'readVersion': {
         // If we have no content as old as the requested date, the answer is `ok` without a page.
         const page = this.log.pageAsOf(request.asOfMs, request.afterSeq)
-        return respond('ok', page && encode(VERSION_PAGE, page))
+        return respond(client, 'ok', page && encode(VERSION_PAGE, page))
       }
 
       default:
@@ -227,69 +194,91 @@ export class LogServer {
    */
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
     const { record } = client
-    const outcome = await this.#access.authenticate(request.accessKey, client, record.slot)
-
-    if (!this.#clients.has(client)) {
+    const slot = await this.#authenticate(request.accessKey, client, record.slot)
+    if (!this.clients.has(client)) {
       return
     }
 
-    if (isLogDenial(outcome)) {
-      return this.#feed.deny(client, outcome)
+    if (isDenial(slot)) {
+      return this.#deny(client, slot)
     }
 
-    const slot = outcome
     if (hasWrongRole(client, slot)) {
-      return this.#feed.deny(client, 'wrong-role')
+      return this.#deny(client, 'wrong-role')
     }
 
-    const page = this.#feed.nextPage(request, slot)
+    const page = this.#nextPage(request, slot)
     record.slot = slot.number
+    record.getsNewEntries = page.isLast
 
-    if (this.#access.maySeeContent(slot)) {
-      this.#sendContentPage(client, page)
-    } else {
-      this.#sendRosterOnly(client, page)
+    if (!this.#maySeeContent(slot)) {
+      client.send(encodePageFrame(page))
+      this.#leaveRelay(client)
+      return client.save()
     }
-  }
 
-  /** This is all that the holder of an invitation gets, and anyone in a deleted document. */
-  #sendRosterOnly(client: LogClient, page: LogPage): void {
-    client.record.getsNewEntries = false
-    client.send(encodePageFrame(page))
-    this.#live.leave(client)
-    client.save()
-  }
-
-  #sendContentPage(client: LogClient, page: LogPage): void {
-    client.record.getsNewEntries = page.isLast
-
-    const isFirstCatchUp = page.isLast && !client.record.getsLiveFrames
+    const isFirstCatchUp = page.isLast && !record.getsLiveFrames
     if (isFirstCatchUp) {
-      this.#options.onFirstCatchUp(client)
-      this.#live.sendSelf(client)
+      this.#host.onFirstCatchUp(client)
+      sendSelf(client)
       client.send(encodePageFrame(page))
-      this.#live.join(client)
-      this.#logAppender.requestCheckpointIfDue(client)
+      this.#joinRelay(client)
+      this.#requestCheckpointIfDue(client)
     } else {
       client.send(encodePageFrame(page))
     }
 
     client.save()
-    this.#options.onUse(client)
+    this.#host.onUse(client)
 
-    if (this.#access.isAdmin(client)) {
-      this.#onAdminRead(page)
+    if (this.#isAdmin(client)) {
+      const nowMs = this.#host.nowMs()
+      this.log.startBackupRetention(nowMs)
+
+      const hasMoreToRead = page.checkpoint.length > 0 || !page.isLast
+      if (hasMoreToRead) {
+        this.#adminReadsUntilMs = nowMs + REMOVAL_PAUSE_MS
+      }
     }
   }
 
-  #onAdminRead(page: LogPage): void {
-    // The oldest backup is kept until an admin has had time to notice any damage.
-    this.log.startBackupRetention(this.#options.nowMs())
+  /** The roster comes first. A slot that may not see the content never gets a last page. */
+  #nextPage(request: ReadRequest, slot: RosterSlot): LogPage {
+    const { log } = this
+    const roster = log.rosterEntriesAfter(request.rosterVersion)
+    const hasMoreRoster = request.rosterVersion + roster.length < log.roster.version
+    if (hasMoreRoster || !this.#maySeeContent(slot)) {
+      return this.#buildPage({ roster, after: request.seq })
+    }
 
-    // While an admin is still reading, only admins may replace the checkpoint.
-    const hasMoreToRead = page.checkpoint.length > 0 || !page.isLast
-    if (hasMoreToRead) {
-      this.#pauses.pauseCheckpoints(this.#options.nowMs())
+    // A client whose log is not a prefix of ours has to start again from our checkpoint.
+    const checkpointSeq = log.checkpoint.seq
+    const hasUnknownCheckpoint = request.checkpointSeq > checkpointSeq
+    const isRestart = hasUnknownCheckpoint || !log.has(request)
+    const needsCheckpoint = isRestart || request.checkpointSeq < checkpointSeq
+
+    const after = isRestart ? checkpointSeq : request.seq
+    const checkpoint = needsCheckpoint ? log.checkpoint.entry : NO_BYTES
+    const entries = log.entriesAfter(after)
+    const isLast = after + entries.length === log.head.seq
+
+    return this.#buildPage({ roster, checkpoint, entries, after, isRestart, isLast })
+  }
+
+  #buildPage(fields: Partial<LogPage>): LogPage {
+    const { roster, head } = this.log
+    return {
+      rosterVersion: roster.version,
+      rosterHash: roster.hashAt(roster.version),
+      envelopesCompleteUpTo: roster.envelopesCompleteUpTo,
+      isDeletionFinal: this.isDeletionFinal,
+      isLast: false,
+      isRestart: false,
+      roster: [],
+      checkpoint: NO_BYTES,
+      entries: [],
+      after: head.seq,
+      ...fields,
     }
   }
 
@@ -297,58 +286,577 @@ export class LogServer {
   #download(client: LogClient, { kind, seq, partIndex }: DownloadRequest): Uint8Array | undefined {
     const { log } = this
     const isCheckpoint = kind === 'downloadCheckpoint'
-    const blobKind = isCheckpoint ? 'checkpoint' : 'largeEdit'
-
-    if (this.#access.isAdmin(client)) {
-      this.#pauses.pauseCheckpoints(this.#options.nowMs())
-      return log.blobPart(blobKind, seq, partIndex)
+    const isAdmin = this.#isAdmin(client)
+    if (isAdmin) {
+      this.#adminReadsUntilMs = this.#host.nowMs() + REMOVAL_PAUSE_MS
     }
 
     // Anything older than the latest checkpoint belongs to a backup, which only admins may read.
-    const isInUse = isCheckpoint ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
-    const mayRead = isInUse && this.#access.findMember(client) !== undefined
+    const isCurrent = isCheckpoint ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
+    const mayRead = isAdmin || (isCurrent && this.#findMember(client) !== undefined)
+    const blobKind = isCheckpoint ? 'checkpoint' : 'largeEdit'
     return mayRead ? log.blobPart(blobKind, seq, partIndex) : undefined
   }
 
-  // ---- appending --------------------------------------------------------------------------------
+  /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
+  #announceChange(): void {
+    const frame = encodePageFrame(this.#buildPage({}))
+    for (const client of this.clients) {
+      if (client.record.getsNewEntries) {
+        client.record.getsNewEntries = false
+        client.save()
+        client.send(frame)
+      }
+    }
+  }
+
+  // ---- appending edits and checkpoints ----------------------------------------------------------
 
   /** Checks and stores one entry of any kind. */
-  async #append(
-    client: LogClient,
-    { bytes, firstUnreadSeq }: AppendRequest,
-  ): Promise<RequestResult> {
-    const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
-    const parts = uploadedParts(client)
-    const entry = await signatures.parse(bytes)
+  async #append(client: LogClient, request: AppendRequest): Promise<RequestResult> {
+    const { log } = this
+    const signatures = this.#signaturesFor(client)
+    const entry = await signatures.parse(request.bytes)
 
     // Any entry but a small edit consumes the parts that the client has uploaded. A small edit must
     // leave them alone, because a client keeps editing while it uploads a checkpoint.
-    const isSmallEdit = entry.kind === 'edit'
-    if (!isSmallEdit) {
-      dropUpload(client)
-    }
+    const parts = entry.kind === 'edit' ? [] : takeUpload(client)
 
     if (isRosterEntry(entry)) {
-      return this.#rosterAppender.append(client, [entry], signatures, firstUnreadSeq)
+      return this.#appendToRoster(client, [entry], signatures, request.firstUnreadSeq)
     }
 
-    return this.#logAppender.append(client, { entry, bytes, parts }, signatures)
+    const hasSeenWholeRoster = entry.version === log.roster.version
+    if (!hasSeenWholeRoster) {
+      return 'stale'
+    }
+
+    const isSignedByCaller =
+      entry.signer === client.record.slot && (await signatures.verifyLogEntries([entry]))
+    if (!isSignedByCaller || !this.#mayWrite(client) || entry.body.length > CHUNK_BYTES) {
+      return 'not-allowed'
+    }
+
+    if (this.#host.nowMs() < this.#pausedUntilMs) {
+      return 'stale'
+    }
+
+    if (entry.kind === 'checkpoint') {
+      return this.#compact(client, entry, parts)
+    }
+
+    if (!this.#hasRoomForEdit(entry)) {
+      this.#requestCheckpoint(client)
+      return 'too-large'
+    }
+
+    if (entry.kind === 'largeEdit' && !(await matchesBlobName(this.#host.suite, entry, parts))) {
+      return 'needs-blob'
+    }
+
+    await client.budget.pay(storageCost([entry], parts.length))
+
+    const frame = encodePageFrame(this.#buildPage({ isLast: true, entries: [request.bytes] }))
+    const position = await signatures.positionAfter(log.head, entry)
+    log.append(entry, position, parts, this.#host.nowMs())
+    this.#host.onStore(client, entry)
+
+    for (const reader of this.clients) {
+      if (reader.record.getsNewEntries) {
+        reader.send(frame)
+      }
+    }
+
+    this.#requestCheckpointIfDue(client)
+    this.#host.onUse(client)
+    return 'ok'
   }
 
-  /** Checks and stores several roster entries that were sent together. */
-  async #appendRun(client: LogClient, entries: readonly Uint8Array[]): Promise<RequestResult> {
-    const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
-    const run = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
+  #signaturesFor({ record }: LogClient): EntrySignatures {
+    return new EntrySignatures(this.#host.suite, record.id, this.log.roster)
+  }
 
-    return this.#rosterAppender.append(client, run, signatures)
+  /**
+   * A checkpoint can be replaced only after another entry has followed it. We therefore leave the
+   * checkpoint's size out when we check that first entry against the limit. Otherwise a writer
+   * could block the document for good with one checkpoint that fills it.
+   */
+  #hasRoomForEdit(entry: LogEntry): boolean {
+    const { bytes, size } = this.log
+    const usedBytes = size.tailEntries === 0 ? bytes - size.checkpointBytes : bytes
+
+    return usedBytes + storedBytes([entry]) <= this.#host.bytesMax
+  }
+
+  /**
+   * Replaces the log's beginning with a checkpoint, which must end at a later position of this log
+   * than the last one did.
+   */
+  async #compact(
+    client: LogClient,
+    entry: LogEntry,
+    parts: readonly Uint8Array[],
+  ): Promise<RequestResult> {
+    const { log } = this
+    const position = readLogPosition(entry)
+    if (!this.#mayCompact(client) || position.seq <= log.checkpoint.seq || !log.has(position)) {
+      return 'stale'
+    }
+
+    if (readBlobName(entry).length > Math.min(BLOB_BYTES_MAX, this.#host.bytesMax)) {
+      return 'too-large'
+    }
+
+    if (!(await matchesBlobName(this.#host.suite, entry, parts))) {
+      return 'needs-blob'
+    }
+
+    await client.budget.pay(storageCost([entry], parts.length))
+
+    const freedBytes = log.compact(entry, parts, this.#host.nowMs())
+    this.#host.onStore(client, entry)
+
+    if (freedBytes > 0) {
+      client.budget.refund(freedBytes)
+    }
+
+    this.#announceChange()
+    this.#host.onUse(client)
+    return 'ok'
+  }
+
+  /**
+   * Asks this client for a checkpoint if the log has grown long. Until one arrives, we ask every
+   * writer that connects or appends, so a writer that ignores the request delays nothing.
+   */
+  #requestCheckpointIfDue(client: LogClient): void {
+    if (isCheckpointDue(this.log.size, this.#host.checkpointEntries)) {
+      this.#requestCheckpoint(client)
+    }
+  }
+
+  #requestCheckpoint(client: LogClient): void {
+    if (this.log.size.tailEntries > 0 && this.#mayCompact(client)) {
+      client.send(documentFrame('checkpointWanted', this.log.checkpoint.seq))
+    }
+  }
+
+  #mayCompact(client: LogClient): boolean {
+    const isAdminReading = this.#host.nowMs() < this.#adminReadsUntilMs
+    return this.#mayWrite(client) && (this.#isAdmin(client) || !isAdminReading)
+  }
+
+  // ---- changing the roster ----------------------------------------------------------------------
+
+  /**
+   * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
+   * that has lost its data does not know who the members are.
+   *
+   * `firstUnreadSeq` says how far the client had read the log when it made the entry. It is
+   * undefined if the client merely passes on existing entries that the edge lacks.
+   */
+  async #appendToRoster(
+    client: LogClient,
+    run: readonly LogEntry[],
+    signatures: EntrySignatures,
+    firstUnreadSeq?: number,
+  ): Promise<RequestResult> {
+    const { log } = this
+    const [first, ...following] = run
+    if (first === undefined) {
+      return 'not-allowed'
+    }
+
+    // An entry that does not build on the current roster cannot be appended. But we may have stored
+    // it earlier without its envelopes, and this upload may bring them.
+    if (first.version !== log.roster.version) {
+      if (!(await signatures.suppliesMissingEnvelopes(first))) {
+        return 'stale'
+      }
+
+      await client.budget.pay(storageCost([first]))
+      log.addEnvelopes(first, this.#host.nowMs())
+      this.#announceChange()
+      return 'ok'
+    }
+
+    // This verifies the whole run's signature, so its entries all have the same signer, and need
+    // the same rights from the socket.
+    const change = await signatures.verifyChange(first, run)
+    if (change === undefined || !(await this.#mayUploadToRoster(client, first))) {
+      return 'not-allowed'
+    }
+
+    // A removal lists which of the removed member's edits stay valid, so its author must have read
+    // the whole log. If it has not, we pause the writers, so that it can catch up and try again.
+    const isNewRemoval = first.kind === 'remove' && firstUnreadSeq !== undefined
+    if (isNewRemoval && !(client.record.getsNewEntries && firstUnreadSeq > log.head.seq)) {
+      this.#pausedUntilMs = this.#host.nowMs() + REMOVAL_PAUSE_MS
+      return 'stale'
+    }
+
+    if (!this.#hasRoomForRun(first.kind, run)) {
+      return 'too-large'
+    }
+
+    // A member's removal is paid for when the member is added, so that it is always affordable.
+    const isPrepaid = following.length === 0 && isPrepaidRemoval(log, first, change)
+    if (!isPrepaid) {
+      await client.budget.pay(runCost(run), { mayUseReserve: mayUseReserve(run, change) })
+    }
+
+    // The client may have lost its access while we were verifying and paying.
+    if (!(await client.confirmAccess())) {
+      return 'not-allowed'
+    }
+
+    if (first.kind === 'create') {
+      client.record.hasUploadedFirstEntry = true
+      client.save()
+    }
+
+    this.#applyRosterChange(client, first, change, isPrepaid)
+
+    // Each entry is judged against the roster that the one before has left. If one breaks the
+    // rules, the earlier ones stay, because the admin has signed them and they are valid.
+    for (const next of following) {
+      const nextChange = await signatures.verifyChange(next, run)
+      if (nextChange === undefined) {
+        return 'not-allowed'
+      }
+
+      this.#applyRosterChange(client, next, nextChange, isPrepaid)
+    }
+
+    return 'ok'
+  }
+
+  /** The roster's rules that only the edge can check, since they depend on the socket or the time. */
+  async #mayUploadToRoster(client: LogClient, entry: LogEntry): Promise<boolean> {
+    const { roster } = this.log
+    const signer = roster.signerOf(entry)
+
+    if (needsSendRight(entry) && !hasRight(client, 'send')) {
+      return false
+    }
+
+    // Admins are exempt from the expiry check, because after a restore from backup they may have to
+    // upload a join whose invitation has since expired.
+    if (entry.kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(signer)) {
+      return false
+    }
+
+    if (entry.kind === 'undelete' && this.isDeletionFinal) {
+      return false
+    }
+
+    // A user finds deleted documents in the catalogue, so that must not be deleted itself.
+    if (entry.kind === 'delete') {
+      const creator = roster.slots[0]?.id ?? NO_BYTES
+      const catalogueId = await documentId(this.#host.suite.hash, creator, CATALOGUE_SALT)
+      if (equalBytes(catalogueId, client.record.id)) {
+        return false
+      }
+    }
+
+    // A socket that has uploaded the first entry may be restoring a document that the edge has
+    // lost. Its old entries must be accepted, whoever signed them.
+    if (signer === undefined || client.record.hasUploadedFirstEntry) {
+      return true
+    }
+
+    // We check the signer and not the uploader, because honest members upload each other's entries,
+    // and would upload a thief's too.
+    return (await checkKeyStatus(signer, client)) !== 'exposed'
+  }
+
+  /**
+   * A writer must not be able to block its own removal by filling the log with edits. So the whole
+   * log counts against the limit only for entries that admit somebody. For the others, only the
+   * roster counts, and only by half, so that it may grow to about twice the limit.
+   */
+  #hasRoomForRun(kind: EntryKind, run: readonly LogEntry[]): boolean {
+    const admitsSomebody = kind === 'create' || kind === 'invite' || kind === 'add'
+    const usedBytes = admitsSomebody ? this.log.bytes : this.log.rosterBytes / 2
+
+    return kind === 'undelete' || usedBytes + storedBytes(run) <= this.#host.bytesMax
+  }
+
+  #applyRosterChange(
+    client: LogClient,
+    entry: LogEntry,
+    change: RosterChange,
+    isPrepaid: boolean,
+  ): void {
+    const replacedBytes = this.log.appendToRoster(entry, change, this.#host.nowMs())
+    this.#host.onStore(client, entry)
+
+    // A removal replaces the members' envelopes, which frees the space of the old ones. That space
+    // first covers any new envelopes that the client has not paid for, and we refund the rest.
+    const refundBytes = replacedBytes - unpaidEnvelopeBytes(entry, change, isPrepaid)
+    if (refundBytes > 0) {
+      client.budget.refund(refundBytes)
+    }
+
+    this.#pausedUntilMs = 0
+    this.#reassignSockets(change.ended ?? [])
+    this.#announceChange()
+    this.#host.onUse(client)
+  }
+
+  /**
+   * A member whose slot has ended keeps its sockets if it now has another slot, as after a change
+   * of its role. A removed member's sockets are denied.
+   */
+  #reassignSockets(endedSlots: readonly RosterSlot[]): void {
+    for (const client of this.clients) {
+      const ended = endedSlots.find(({ number }) => number === client.record.slot)
+
+      // An invitation never gives access to content, and is checked again with each `read`. Its
+      // holder has usually just joined, and reads with its own key next.
+      if (ended === undefined || ended.invitation !== undefined) {
+        continue
+      }
+
+      client.record.slot = this.log.roster.find(ended.id)?.number
+      if (client.record.slot === undefined) {
+        this.#deny(client, this.#explainDenial(ended))
+      } else {
+        client.save()
+      }
+    }
+  }
+
+  // ---- live frames ------------------------------------------------------------------------------
+
+  /** True while any member has the document open. */
+  get isInUse(): boolean {
+    return this.#liveClients.length > 0
+  }
+
+  get #liveClients(): LogClient[] {
+    return [...this.clients].filter(({ record }) => record.getsLiveFrames)
+  }
+
+  /** Sends a frame to the sockets that take part in the relay. */
+  broadcast(frame: Uint8Array, except?: LogClient): void {
+    for (const client of this.clients) {
+      if (client.record.getsLiveFrames && client !== except) {
+        client.send(frame)
+      }
+    }
+  }
+
+  /** A frame that its sender has no right to send is dropped without an answer. */
+  #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
+    if (payload.length > LIVE_BYTES_MAX + SEAL_OVERHEAD_BYTES) {
+      return client.close('too-large')
+    }
+
+    const { address, getsLiveFrames } = client.record
+    if (!getsLiveFrames) {
+      return
+    }
+
+    // A live edit requires write access, because the members who receive the edit may append it to
+    // the log.
+    if (kind === 'edit' && this.#mayWrite(client)) {
+      this.broadcast(documentFrame(kind, address, payload), client)
+    }
+
+    if (kind === 'presence' && hasRight(client, 'presence')) {
+      const sender = this.#introduced.has(client) ? NO_BYTES : encodeSender(client.sender())
+      const relayed = encode(RELAYED_PRESENCE, { sender, sealed: payload })
+      this.#introduced.add(client)
+      this.broadcast(documentFrame(kind, address, relayed), client)
+    }
+  }
+
+  /** Starts relaying frames to and from a socket. The others answer with their presence. */
+  #joinRelay(client: LogClient): void {
+    client.record.getsLiveFrames = true
+
+    // Everyone must introduce themselves again to the newcomer.
+    this.#introduced.clear()
+
+    const otherCount = this.#liveClients.length - 1
+    const joined = documentFrame('joined', otherCount)
+    client.send(joined)
+    this.broadcast(joined, client)
+  }
+
+  #leaveRelay({ record }: LogClient): void {
+    if (record.getsLiveFrames) {
+      record.getsLiveFrames = false
+      this.broadcast(documentFrame('left', record.address))
+    }
+  }
+
+  // ---- who may do what --------------------------------------------------------------------------
+
+  /**
+   * Finds the caller's slot by the hash of its access key. A member whom an admin has added without
+   * an invitation is recognized by its authenticated peer id instead.
+   *
+   * On an edge with logins, a member's keys work only with a token of that member's user.
+   * Otherwise, whoever has stolen a device could keep using its keys by logging in with another
+   * account. Pass `checkedSlotNumber` if this socket has already passed that check for a slot.
+   */
+  async #authenticate(
+    accessKey: Uint8Array,
+    caller: LogCaller,
+    checkedSlotNumber?: number,
+  ): Promise<RosterSlot | Denial> {
+    const peerId = caller.peerId()
+    const hash = await this.#host.suite.hash.sha256(accessKey)
+    const { roster } = this.log
+    const callerSlots = roster.slots.filter(
+      (slot) =>
+        equalBytes(slot.accessHash, hash) || (slot.isAddedByAdmin && equalBytes(slot.id, peerId)),
+    )
+
+    const isValid = (slot: RosterSlot) => roster.isActive(slot.number) && !this.#hasExpired(slot)
+    const current = callerSlots.findLast(isValid)
+    if (current === undefined) {
+      const ended = callerSlots.at(-1)
+      return ended === undefined ? 'unknown' : this.#explainDenial(ended)
+    }
+
+    const isUsable =
+      current.number === checkedSlotNumber || (await checkKeyStatus(current, caller)) === 'usable'
+    return isUsable ? current : 'unknown'
+  }
+
+  #explainDenial(ended: RosterSlot): Denial {
+    return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
+  }
+
+  /** Takes a socket's access away and tells it why. It stays open, so it can try another key. */
+  #deny(client: LogClient, denial: Denial): void {
+    this.#leaveRelay(client)
+
+    client.record.slot = undefined
+    client.record.getsNewEntries = false
+    client.save()
+
+    const reason = Uint8Array.of(DENIALS.indexOf(denial))
+    client.send(documentFrame('denied', this.log.roster.version, reason))
+  }
+
+  /** Call this when a client's rights or claims have changed. */
+  reviewAccess(client: LogClient): void {
+    const slot = this.#findMember(client)
+    if (slot !== undefined && hasWrongRole(client, slot)) {
+      return this.#deny(client, 'wrong-role')
+    }
+
+    if (!client.record.getsLiveFrames) {
+      return
+    }
+
+    // A `left` frame makes the others forget the presence that the client may no longer show.
+    if (!hasRight(client, 'presence')) {
+      this.#leaveRelay(client)
+    }
+
+    // The client still gets live frames, and its next presence frame carries its new claims.
+    sendSelf(client)
+    this.#joinRelay(client)
+  }
+
+  /**
+   * Checks the role behind an HTTP request, such as an attachment's upload. The Worker has already
+   * checked that the request's token allows writing.
+   */
+  async isWriter(accessKey: Uint8Array, caller: LogCaller): Promise<boolean> {
+    const slot = await this.#authenticate(accessKey, caller)
+    return !isDenial(slot) && this.#maySeeContent(slot) && slot.role !== 'read'
+  }
+
+  /** Returns the socket's slot, if it may see the content. */
+  #findMember({ record }: LogClient): RosterSlot | undefined {
+    const slot = record.slot === undefined ? undefined : this.log.roster.slots[record.slot]
+    return slot && this.#maySeeContent(slot) ? slot : undefined
+  }
+
+  /** The holder of an invitation sees no content, and nobody sees that of a deleted document. */
+  #maySeeContent({ invitation }: RosterSlot): boolean {
+    return invitation === undefined && !this.log.roster.isDeleted
+  }
+
+  #isAdmin(client: LogClient): boolean {
+    return this.#findMember(client)?.role === 'admin'
+  }
+
+  #mayWrite(client: LogClient): boolean {
+    const role = this.#findMember(client)?.role ?? 'read'
+    return role !== 'read' && hasRight(client, 'send')
+  }
+
+  /** Only invitations expire. Their time counts from when the edge stored them. */
+  #hasExpired(slot: RosterSlot | undefined): boolean {
+    if (slot?.invitation === undefined) {
+      return false
+    }
+
+    return this.#host.nowMs() > this.log.addedAtMs(slot) + INVITATION_LIFETIME_MS
+  }
+
+  // ---- deletion ---------------------------------------------------------------------------------
+
+  /** True once a deleted document can no longer be undeleted. */
+  get isDeletionFinal(): boolean {
+    return this.#host.nowMs() >= (this.log.erasesAtMs ?? NEVER)
+  }
+
+  /** When to call `eraseIfDue`. Undefined if the document is not deleted, or is already erased. */
+  get pendingErasureAtMs(): number | undefined {
+    const isErased = this.isDeletionFinal && this.log.head.seq === 0
+    return isErased ? undefined : this.log.erasesAtMs
+  }
+
+  /** Erases the content if the deletion is final. Resolves to the bytes freed. */
+  eraseIfDue(): Promise<number> {
+    return this.#requests.run(async () => {
+      return this.isDeletionFinal && this.log.head.seq > 0 ? this.log.deleteContent() : 0
+    })
   }
 }
 
-/** Turns a quota error into a result for the client, and throws any other error again. */
-function asQuotaResult(error: unknown): RequestResult {
-  if (findQuotaProblem(error) === undefined) {
-    throw error
-  }
+function isAppend({ kind }: DocumentFrame): boolean {
+  return kind === 'append' || kind === 'appendRun'
+}
 
-  return 'quota'
+function isDenial(outcome: RosterSlot | Denial): outcome is Denial {
+  return typeof outcome === 'string'
+}
+
+function respond(client: LogClient, result: RequestResult, bytes?: Uint8Array): void {
+  client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
+}
+
+/** Tells a socket how the others see it. */
+function sendSelf(client: LogClient): void {
+  client.send(documentFrame('self', 0, encodeSender(client.sender())))
+}
+
+function hasRight(client: LogClient, right: 'send' | 'presence'): boolean {
+  return (client.deniedRights() & DENIED[right]) === 0
+}
+
+/**
+ * Returns true if the client uses a group's slot that does not match its token. A user who has lost
+ * the right to send must stop using the writers' key. A user who has gained it must fetch that key
+ * in order to write.
+ */
+function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
+  const isWritersSlot = role === 'write'
+  return isGroup === true && isWritersSlot !== hasRight(client, 'send')
+}
+
+/** Resolves to `usable`, unless the slot's key belongs to another user than the caller's. */
+async function checkKeyStatus(slot: RosterSlot, caller: LogCaller): Promise<KeyStatus> {
+  // The key of a password, a group or an invitation belongs to no user.
+  const isCallersOwn = equalBytes(slot.id, caller.peerId())
+  return slotKind(slot) !== 'member' || isCallersOwn ? 'usable' : caller.lookUpKeyStatus(slot.id)
 }

@@ -1,23 +1,27 @@
-// The storage behind log-server.ts for one document: its latest snapshot (the *checkpoint*), the
-// entries after that, its backups, and its roster of members. An append writes one row.
+// The rows of one document: its roster, its checkpoint, the log after that, and its backups. An
+// append writes one row, and a blob takes one more for each part.
 //
-// A *backup* lets an admin recover from a writer's bad checkpoint. It is an earlier checkpoint with
-// the entries after it, whose rows we have not deleted, so keeping one copies nothing and cannot
-// fail.
-//
-// Entries are numbered by `seq`. Content that is too large for an entry is stored as a *blob*,
-// with one row for each of its *parts*.
+// A backup is an earlier checkpoint with the entries after it, whose rows we have not deleted, so
+// keeping one copies nothing and cannot fail.
 
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
 import {
   afterAdminVisit,
   afterCheckpoint,
   type Backups,
   type LogSize,
 } from '../../protocol/documents/compaction.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import {
+  encodedSize,
+  encodeLogEntry,
+  isCoveredBy,
+  type LogEntry,
+  parseLogEntry,
+  splitIntoRuns,
+} from '../../protocol/documents/entry.ts'
 import {
   LOG_START,
   type LogPosition,
@@ -25,10 +29,25 @@ import {
   readLogPosition,
 } from '../../protocol/documents/entry-bodies.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
-import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { type EntryRow, fromRow, type Rows, storedBytes, toRow } from './entry-rows.ts'
-import { packLogPage } from './page-packing.ts'
-import { RosterStore } from './roster-store.ts'
+import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
+
+/** A Durable Object's synchronous key-value storage, or the simulator's equivalent. */
+export interface Rows {
+  get<T>(key: string): T | undefined
+  put<T>(key: string, value: T): void
+  /** Returns true if the row existed. */
+  delete(key: string): boolean
+  list<T>(options: { prefix: string; reverse: true; limit: 1 }): Iterable<[string, T]>
+}
+
+interface EntryRow {
+  /** When the edge stored the entry. */
+  readonly atMs: number
+  readonly bytes: Uint8Array
+  readonly hash: Uint8Array
+}
 
 interface CountedPosition extends LogPosition {
   /**
@@ -53,23 +72,28 @@ interface LogSpan {
 }
 
 /** Blobs are identified by the kind and the seq of their entry. */
-export type BlobKind = 'largeEdit' | 'checkpoint'
+type BlobKind = 'largeEdit' | 'checkpoint'
 
 const NO_CHECKPOINT: Checkpoint = { ...LOG_START, total: 0, entry: NO_BYTES, length: 0, atMs: 0 }
 
+/** The budget counts writes of rows: one to insert a row, and one to delete or shrink it later. */
+export const WRITES_PER_ROW = 2
+
+/** A roster entry's `version` is the one that it builds on, and so the index of its row. */
+const rosterKey = (version: number) => `roster/${version}`
 const entryKey = (seq: number) => `entry/${String(seq).padStart(10, '0')}`
 const partKey = (kind: BlobKind, seq: number, index: number) => `${kind}/${seq}/${index}`
 
 export class LogStore {
-  readonly rosterStore: RosterStore
+  readonly roster = new DocumentRoster()
   readonly #rows: Rows
+  #rosterBytes: number
   #head: CountedPosition
   #checkpoint: Checkpoint
   #backups: Backups<LogSpan>
 
   constructor(rows: Rows) {
     this.#rows = rows
-    this.rosterStore = new RosterStore(rows)
     this.#checkpoint = rows.get('checkpoint') ?? NO_CHECKPOINT
     this.#backups = rows.get('backups') ?? { logs: [] }
 
@@ -77,10 +101,15 @@ export class LogStore {
     const [newest] = [...rows.list<CountedPosition>({ prefix: 'entry/', reverse: true, limit: 1 })]
     const lastEntry = newest?.[1]
     this.#head = lastEntry && lastEntry.seq > this.#checkpoint.seq ? lastEntry : this.#checkpoint
-  }
 
-  get roster(): DocumentRoster {
-    return this.rosterStore.roster
+    for (let row = this.#rosterRow(0); row; row = this.#rosterRow(this.roster.version)) {
+      // The entry was verified when it was stored. If the rules refuse it now, it still takes its
+      // place in the list, but changes no member.
+      const entry = fromRow(row)
+      this.roster.apply(entry, this.roster.planChange(entry) ?? {})
+    }
+
+    this.#rosterBytes = storedBytes(this.roster.entries)
   }
 
   /** The position of the last entry, or that of the checkpoint if none follows it. */
@@ -92,7 +121,6 @@ export class LogStore {
     return this.#checkpoint
   }
 
-  /** The tail is the entries after the checkpoint. */
   get size(): LogSize {
     const { head, checkpoint } = this
     return {
@@ -102,10 +130,14 @@ export class LogStore {
     }
   }
 
+  get rosterBytes(): number {
+    return this.#rosterBytes
+  }
+
   /** The size that DOCUMENT_BYTES_MAX limits. Backups do not count, since nobody can free them. */
   get bytes(): number {
     const { checkpointBytes, tailBytes } = this.size
-    return this.rosterStore.bytes + checkpointBytes + tailBytes
+    return this.#rosterBytes + checkpointBytes + tailBytes
   }
 
   // ---- the log ----------------------------------------------------------------------------------
@@ -136,9 +168,34 @@ export class LogStore {
     return equalBytes(found.digest, digest)
   }
 
-  /** Returns one page of encoded entries. */
+  /**
+   * Encodes as many entries as fit into a page, and loads only those. A signature takes 3.3 kB, so
+   * we leave out each one that a later signature on the page makes unnecessary.
+   */
   entriesAfter(seq: number, lastSeq = this.#head.seq): Uint8Array[] {
-    return packLogPage(lastSeq - seq, (index) => fromRow(this.#entryRow(seq + index + 1)))
+    const page: LogEntry[] = []
+    let pageBytes = 0
+
+    // A map compares byte arrays by identity, so its keys are text.
+    const indexBySignerAndHash = new Map<string, number>()
+
+    while (seq + page.length < lastSeq && pageBytes < CHUNK_BYTES) {
+      const entry = fromRow(this.#entryRow(seq + page.length + 1))
+      pageBytes += entry.content.length + entry.signature.length
+
+      // If the signer's previous entry is on this page too, the new signature proves it as well.
+      const previousIndex = indexBySignerAndHash.get(`${entry.signer} ${entry.previous}`)
+      if (previousIndex !== undefined) {
+        const previous = page[previousIndex] as LogEntry
+        page[previousIndex] = withoutSignature(previous)
+        pageBytes -= previous.signature.length
+      }
+
+      indexBySignerAndHash.set(`${entry.signer} ${entry.hash}`, page.length)
+      page.push(entry)
+    }
+
+    return page.map(encodeLogEntry)
   }
 
   /**
@@ -177,6 +234,60 @@ export class LogStore {
 
   blobPart(kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
     return this.#rows.get(partKey(kind, seq, index))
+  }
+
+  // ---- the roster -------------------------------------------------------------------------------
+
+  /**
+   * Applies and stores a roster entry. If it replaces the document's keys, earlier entries lose
+   * their obsolete envelopes, and are stored again. Returns how many bytes that has freed.
+   */
+  appendToRoster(entry: LogEntry, change: RosterChange, nowMs: number): number {
+    const bytesIfNothingFreed = this.#rosterBytes + storedBytes([entry])
+    const changedEntries = this.roster.apply(entry, change)
+    this.#saveRosterEntries(changedEntries, nowMs)
+
+    return bytesIfNothingFreed - this.#rosterBytes
+  }
+
+  /** Adds the envelopes to an entry that was stored without them. */
+  addEnvelopes({ version, envelopes }: LogEntry, nowMs: number): void {
+    this.#saveRosterEntries([this.roster.setEnvelopes(version, envelopes)], nowMs)
+  }
+
+  /**
+   * Encodes as many roster entries as fit into a page, for a client that has this version. Only the
+   * last entry of a run is signed, so a page never ends within one.
+   */
+  rosterEntriesAfter(version: number): Uint8Array[] {
+    const page: LogEntry[] = []
+    for (const run of splitIntoRuns(this.roster.entries.slice(version))) {
+    if (storedBytes(page) >= CHUNK_BYTES) {
+      break
+    }
+
+    page.push(...run)
+  }
+
+  // An entry loses its signature if the next one proves it too. The exception is when that next
+  // entry carries envelopes.
+  return page.map((entry, index) => {
+    const next = page[index + 1]
+    const isSignedByNext = next?.envelopes.length === 0 && isCoveredBy(entry, next)
+    return encodeLogEntry(isSignedByNext ? withoutSignature(entry) : entry)
+  })
+  }
+
+  /** A deleted document can be restored for a while. This is when it is erased for good. */
+  get erasesAtMs(): number | undefined {
+    const { deletion } = this.roster
+    return deletion && (this.#rosterRow(deletion.version)?.atMs ?? 0) + UNDELETE_PERIOD_MS
+  }
+
+  /** Returns when the edge stored the entry that added this member or invitation. */
+  addedAtMs(slot: RosterSlot): number {
+    // `since` is the roster's version just after that entry, which was then its last row.
+    return this.#rosterRow(slot.since - 1)?.atMs ?? 0
   }
 
   // ---- checkpoints and backups ------------------------------------------------------------------
@@ -244,30 +355,20 @@ export class LogStore {
 
   /** Deletes the rows of these spans that no remaining span needs, and returns their size. */
   #deleteUnusedRows(spansBefore: readonly LogSpan[]): number {
-    return this.#deleteUnusedCheckpoints(spansBefore) + this.#deleteUnusedEntries(spansBefore)
-  }
-
-  #deleteUnusedCheckpoints(spansBefore: readonly LogSpan[]): number {
-    const needed = new Set(this.#spans.map(({ checkpoint }) => checkpoint.seq))
+    const neededCheckpoints = new Set(this.#spans.map(({ checkpoint }) => checkpoint.seq))
+    const neededEntries = new Set(this.#spans.flatMap(entrySeqs))
     let freedBytes = 0
 
     for (const { checkpoint } of spansBefore) {
-      if (!needed.has(checkpoint.seq)) {
+      if (!neededCheckpoints.has(checkpoint.seq)) {
         const { entry: encodedEntry, length: blobBytes } = checkpoint
         freedBytes += encodedEntry.length + blobBytes
         this.#deleteBlob('checkpoint', checkpoint.seq)
       }
     }
 
-    return freedBytes
-  }
-
-  #deleteUnusedEntries(spansBefore: readonly LogSpan[]): number {
-    const needed = new Set(this.#spans.flatMap(entrySeqs))
-    let freedBytes = 0
-
     for (const seq of new Set(spansBefore.flatMap(entrySeqs))) {
-      if (!needed.has(seq)) {
+      if (!neededEntries.has(seq)) {
         freedBytes += storedBytes([fromRow(this.#entryRow(seq))])
         this.#rows.delete(entryKey(seq))
         this.#deleteBlob('largeEdit', seq)
@@ -281,6 +382,20 @@ export class LogStore {
 
   #entryRow(seq: number): EntryRow & CountedPosition {
     return this.#rows.get(entryKey(seq)) as EntryRow & CountedPosition
+  }
+
+  #rosterRow(version: number): EntryRow | undefined {
+    return this.#rows.get(rosterKey(version))
+  }
+
+  /** A row that is written again keeps its date. */
+  #saveRosterEntries(entries: readonly LogEntry[], nowMs: number): void {
+    for (const entry of entries) {
+      const atMs = this.#rosterRow(entry.version)?.atMs ?? nowMs
+      this.#rows.put(rosterKey(entry.version), toRow(entry, atMs))
+    }
+
+    this.#rosterBytes = storedBytes(this.roster.entries)
   }
 
   #saveBackups(backups: Backups<LogSpan>): void {
@@ -306,4 +421,30 @@ export class LogStore {
 
 function entrySeqs({ checkpoint, lastSeq }: LogSpan): number[] {
   return Array.from({ length: lastSeq - checkpoint.seq }, (_, index) => checkpoint.seq + index + 1)
+}
+
+function toRow(entry: LogEntry, atMs: number): EntryRow {
+  return { bytes: encodeLogEntry(entry).slice(), hash: entry.hash, atMs }
+}
+
+function fromRow({ bytes, hash }: EntryRow): LogEntry {
+  return { ...parseLogEntry(bytes), hash }
+}
+
+function withoutSignature(entry: LogEntry): LogEntry {
+  return { ...entry, signature: NO_BYTES }
+}
+
+/** Returns how many bytes the entries and their blobs count towards the quota. */
+export function storedBytes(entries: readonly LogEntry[]): number {
+  return entries.reduce((sum, entry) => {
+    const hasBlob = entry.kind === 'largeEdit' || entry.kind === 'checkpoint'
+    const blobBytes = hasBlob ? readBlobName(entry).length : 0
+    return sum + encodedSize(entry) + blobBytes
+  }, 0)
+}
+
+/** Returns what a writer's budget is charged for these entries and the parts of their blobs. */
+export function storageCost(entries: readonly LogEntry[], partCount = 0): Amount {
+  return { rows: WRITES_PER_ROW * (entries.length + partCount), bytes: storedBytes(entries) }
 }

@@ -1,6 +1,5 @@
-// Stores the *shares* that are waiting for a user. Each announces a document that another user has
-// added this one to (protocol/documents/shares.ts). They are kept in the object of the user's
-// *catalogue*, the private document that lists all the others, and reach the user over its socket.
+// Stores the shares that are waiting for a user (protocol/documents/shares.ts). They are kept in the
+// object of the user's catalogue, and reach the user over its socket.
 
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -17,10 +16,8 @@ import {
   sharePrefix,
 } from '../../protocol/documents/shares.ts'
 import { markStored } from '../core/storage-events.ts'
-import { NEW_DOCUMENT_COST } from './log-costs.ts'
-
-/** The budget counts writes of rows: one to store a share, and one to delete it later. */
-const SHARE_ROW_WRITES = 2
+import { WRITES_PER_ROW } from './log-store.ts'
+import { NEW_DOCUMENT_COST } from './roster-costs.ts'
 
 export class ShareList {
   readonly #ctx: DurableObjectState
@@ -55,7 +52,7 @@ export class ShareList {
 
     const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
     await this.#budget.pay(payer, {
-      rows: creation.rows + SHARE_ROW_WRITES,
+      rows: creation.rows + WRITES_PER_ROW,
       bytes: creation.bytes + shareFrame(share).length,
       retentionDays: ASSUMED_LIFETIME_DAYS,
     })

@@ -1,6 +1,5 @@
-// Collects the parts of a *blob*, which is an edit or a snapshot too large for one frame. A client
-// uploads the parts in order, and then appends the signed entry that names the blob's hash. Until
-// then the parts are only in memory.
+// Collects the parts of blobs. A client uploads the parts in order, and then appends the signed
+// entry that names the blob's hash. Until then the parts are only in memory.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
@@ -25,10 +24,9 @@ const uploads = new Map<SocketRecord, Uint8Array[]>()
 
 /** Part 0 starts a new upload. A part that is out of order ends the upload with `stale`. */
 export function addUploadPart(client: LogClient, index: number, part: Uint8Array): RequestResult {
-  const parts = index === 0 ? [] : (uploads.get(client.record) ?? [])
-
   // A valid upload is added again below, which moves it to the end of the map.
-  uploads.delete(client.record)
+  const earlierParts = takeUpload(client)
+  const parts = index === 0 ? [] : earlierParts
 
   // Only the last part may be shorter than the others, so nothing can follow a short one.
   const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
@@ -43,12 +41,12 @@ export function addUploadPart(client: LogClient, index: number, part: Uint8Array
   return 'ok'
 }
 
-export function uploadedParts(client: LogClient): Uint8Array[] {
-  return uploads.get(client.record) ?? []
-}
+/** Ends the client's upload, and returns the parts that it had. */
+export function takeUpload({ record }: LogClient): Uint8Array[] {
+  const parts = uploads.get(record) ?? []
+  uploads.delete(record)
 
-export function dropUpload(client: LogClient): void {
-  uploads.delete(client.record)
+  return parts
 }
 
 /** An entry names its blob by hash and length. Resolves to true if the parts have exactly those. */

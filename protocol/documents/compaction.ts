@@ -1,6 +1,5 @@
 // Decides when a document's log is compacted, and which replaced logs the edge keeps as backups.
 //
-// A *checkpoint* is an encrypted snapshot of the content, and the *tail* is the entries after it.
 // Any writer can replace the log with a checkpoint. The edge cannot read it, and so cannot tell
 // whether it has left out or damaged content. Even an admin's checkpoint may contain damage that
 // the admin has not noticed yet.
@@ -27,6 +26,7 @@ export const RESTORE_WINDOW_MS = 7 * DAY_MS
 const TAIL_BASE_BYTES = 64 * KIB
 const TAIL_SHARE = 1 / 4
 
+/** The tail is the entries after the checkpoint. */
 export interface LogSize {
   readonly checkpointBytes: number
   readonly tailBytes: number

@@ -1,5 +1,4 @@
-// The bodies of a document's signed entries (entry.ts), and the records that they are made of. A
-// *checkpoint* is a snapshot that replaces the beginning of the document's log.
+// The bodies of a document's signed entries (entry.ts), and the records that they are made of.
 
 import * as t from '../core/base/codec.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -16,7 +15,7 @@ export const LOG_START: LogPosition = { seq: 0, digest: ZERO_HASH }
 const BLOB_NAME = t.record({ hash, length: t.u32 })
 const CHECKPOINT = t.record({ blob: BLOB_NAME, position: POSITION })
 
-/** The hash and the size of a *blob*, which holds data that is too large for an entry. */
+/** The hash and the size of a blob, which holds data that is too large for an entry. */
 export type BlobName = t.Infer<typeof BLOB_NAME>
 
 export function largeEditBody(blob: BlobName): Uint8Array {

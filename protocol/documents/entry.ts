@@ -1,6 +1,5 @@
-// The layout of a document's signed entries. They make up two sequences, which share the type
-// `LogEntry`: the *roster*, which gives each member a numbered *slot*, and the log of encrypted
-// edits. entry-bodies.ts has the bodies of the different kinds.
+// The layout of a document's signed entries. The roster and the log share the type `LogEntry`.
+// entry-bodies.ts has the bodies of the different kinds.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -32,7 +31,7 @@ export const ROLES = ['read', 'write', 'admin'] as const
  */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 
-/** Size of a *key envelope*, which holds the read key and the write key for one member. */
+/** Size of a key envelope, which holds the read key and the write key for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 
 export type EntryKind = (typeof KINDS)[number]
@@ -49,7 +48,7 @@ const CONTENT_HEADER_BYTES = 40
 /** The size of the signature's length and the number of envelopes. */
 const LENGTH_FIELDS_BYTES = 4
 
-/** An admin who writes several of these in a row, a *run*, need sign only the last. */
+/** An admin who writes several of these in a row, a run, need sign only the last. */
 const RUN_KINDS: readonly EntryKind[] = ['invite', 'add', 'remove', 'group']
 
 const FIELDS = t.prefixed(

@@ -1,9 +1,5 @@
 // Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
 // payload. What the number means depends on the type (see `TYPES`).
-//
-// The *roster* is the signed list of members, and its version is its number of entries. A *seq*
-// numbers an entry of the log of edits. A *checkpoint* is a snapshot that replaces the log's
-// beginning. Content that is too large for an entry travels in parts, as a blob.
 
 import { Reader, utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'

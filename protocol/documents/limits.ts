@@ -1,7 +1,4 @@
 // Limits of shared documents, at the edge and in the client.
-//
-// The *log* holds a document's encrypted edits, and a *checkpoint* is a snapshot that replaces its
-// beginning. The *roster* is the signed list of members. A *live* frame is relayed but not stored.
 
 import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
@@ -59,7 +56,7 @@ export const LIVE_BYTES_MAX = 64 * KIB
 export const DOCUMENT_PRESENCE_BYTES_MAX = 60 * KIB
 
 /**
- * If another client's live edit does not appear in the log, a writer *adopts* it: it appends the
+ * If another client's live edit does not appear in the log, a writer adopts it: it appends the
  * edit on that client's behalf. The writer first waits for between one and two times this delay.
  */
 export const ADOPT_DELAY_MS = 8_000

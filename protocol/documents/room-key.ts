@@ -2,7 +2,7 @@
 // JSON, so bytes are in base64url.
 //
 // All users with the same role in a room share one key. The server replaces the keys after a user
-// has lost access, which starts a new *generation*.
+// has lost access, which starts a new generation.
 
 import type { GroupRole } from './entry.ts'
 

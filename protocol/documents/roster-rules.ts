@@ -1,11 +1,7 @@
-// The rules for who may change a document's signed roster of members (roster.ts). There is one
-// function for each kind of entry. It parses the entry's body, and returns the change that the
-// entry makes, or undefined if that change is not allowed. Nothing here modifies the roster.
-// The fields of a body are read in the order in which they lie on the wire.
-//
-// A *slot* holds the public keys and the role of one member or invitation, or of a *group*: all
-// users with one role in a room. Rotating the document's keys starts a new epoch, and encrypts the
-// new keys for each slot in an *envelope*.
+// The rules for who may change a document's roster (roster.ts). There is one function for each kind
+// of entry. It parses the entry's body, and returns the change that the entry makes, or undefined
+// if that change is not allowed. Nothing here modifies the roster. The fields of a body are read in
+// the order in which they lie on the wire.
 
 import { equalBytes, type Reader } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'

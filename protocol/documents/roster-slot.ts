@@ -1,9 +1,4 @@
-// The records of a document's signed roster of members (roster.ts), whose `version` is its number
-// of entries.
-//
-// A *slot* holds a role and public keys, usually of one member (see `slotKind`). The document's
-// keys are replaced whenever a member is removed, which starts a new *epoch*. They are encrypted
-// for each slot in an *envelope*.
+// The records of a document's roster (roster.ts): its slots and epochs, and the changes to them.
 
 import { SECOND_MS } from '../core/base/units.ts'
 import type { DocumentRole } from './entry.ts'

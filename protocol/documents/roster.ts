@@ -1,14 +1,10 @@
-// A document's *roster*: the hash chain of signed entries that says who its members are. The edge
-// and the client both use this class, so they reach the same decisions.
-//
-// Each member or invitation has a numbered *slot*, which holds its public keys and role. A slot is
-// active from the version `since`, and ends at `until`, which is infinite while it is active. Every
-// removal rotates the keys. That starts a new epoch, whose keys are encrypted for each slot in an
-// *envelope*.
+// A document's roster. The edge and the client both use this class, so they reach the same
+// decisions.
 //
 // A version is always a number of entries. An entry names the version that it builds on, which is
 // thus its index in `entries`, and creates the next one. `planChange` returns the change that it
 // would make (roster-rules.ts), and `apply` makes it once the caller has verified the signatures.
+// A slot is active from the version `since`, and ends at `until`, which is infinite until then.
 
 import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
@@ -65,7 +61,7 @@ export class DocumentRoster {
   }
 
   /**
-   * True for a room's document. Its creator stays the only admin, and adds only *groups*: slots
+   * True for a room's document. Its creator stays the only admin, and adds only groups: slots
    * that are shared by everyone with the same role. The first group follows the creation entry.
    */
   get hasGroups(): boolean {

@@ -6,7 +6,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
-import { isUnguessable, passwordSeed } from '../../protocol/documents/crypto/password.ts'
+import { passwordSeed } from '../../protocol/documents/crypto/password.ts'
 import { ZERO_HASH } from '../../protocol/documents/entry.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
@@ -79,12 +79,4 @@ it('opens an empty plaintext, and refuses a live edit that was encrypted with ot
   expect(await keys.open('edit', await keys.seal('edit', NO_BYTES))).toEqual(NO_BYTES)
   expect(await keys.open('edit', new Uint8Array(5))).toBeUndefined()
   expect(await keys.openLive(await (await newKeys()).sealLive(update, false))).toBeUndefined()
-})
-
-it('takes only a whole random UUID to be unguessable', () => {
-  const uuid = crypto.randomUUID()
-  const guessable = ['correct horse', `${uuid} 1234`, `1234${uuid}`, uuid.replaceAll(/\w/g, '0')]
-
-  expect([uuid, `#${uuid}`].every(isUnguessable)).toBe(true)
-  expect(guessable.filter(isUnguessable)).toEqual([])
 })

@@ -62,6 +62,13 @@ it('the independent reader can read the checkpoint of the document of a room wit
     .toMatchObject({ roster: 1, hasCheckpoint: true, body: 'one two' })
 })
 
+it('the independent reader can read the document of a room with an unguessable password', async () => {
+  const password = `#${crypto.randomUUID()}`
+  const ada = await openDocument((await openClient(edge.url)).room('plan', { password })).ready
+  await append(ada, 'one')
+  await expect.poll(() => runReader('plan', password)).toMatchObject({ roster: 1, body: 'one' })
+})
+
 it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', async () => {
   await edge.restart({})
   const ada = await openPrivateDocument(await openClient(edge.url), 'notes').ready

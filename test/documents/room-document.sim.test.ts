@@ -281,7 +281,7 @@ it('sends a new device less than 500 kB of roster after a year of weekly rotatio
   const { log } = document.edge.server
   const sent: Uint8Array[] = []
   while (sent.length < log.roster.version) {
-    sent.push(...log.rosterStore.entriesAfter(sent.length))
+    sent.push(...log.rosterEntriesAfter(sent.length))
   }
 
   const bytes = sent.reduce((sum, entry) => sum + entry.length, 0)

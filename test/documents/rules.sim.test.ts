@@ -491,7 +491,7 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   await document.pass(UNDELETE_PERIOD_MS)
   await edge.server.eraseIfDue()
   expect(contentKeys()).toEqual([])
-  expect(edge.server.log.bytes).toBe(edge.server.log.rosterStore.bytes)
+  expect(edge.server.log.bytes).toBe(edge.server.log.rosterBytes)
 })
 
 it('a deletion that comes from a peer instead of the edge is ignored', async () => {

@@ -8,7 +8,7 @@ let isWeekOver = false
 
 Object.defineProperty(LogServer.prototype, 'isDeletionFinal', {
   get(this: LogServer) {
-    return isWeekOver && this.log.rosterStore.erasesAtMs !== undefined
+    return isWeekOver && this.log.erasesAtMs !== undefined
   },
 })
 

@@ -1,10 +1,10 @@
 // Routes for the attachments of a document. Every request needs a token that may open the document.
-// Uploading and deleting also need an *access key*, the secret that proves that the caller is one
+// Uploading and deleting also need the access key of one
 // of the document's current writers. A download needs only the attachment's id in addition to the
 // token, so that a reference to an attachment also works when it is sent in a message.
 //
-// A finished upload is *adopted* by the document's Durable Object (its *log*), and then lives as
-// long as the document. A *detached* attachment is erased after a week, unless it is adopted again.
+// A finished upload is adopted by the document's Durable Object, and then lives as
+// long as the document. A detached attachment is erased after a week, unless it is adopted again.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'

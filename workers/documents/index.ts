@@ -1,6 +1,5 @@
-// The edge's feature for shared documents. Its main route opens the socket to a document's *log*,
-// the Durable Object that stores it. A room can have a document of its own, which is open to the
-// users who may join that room.
+// The edge's feature for shared documents. Its main route opens the socket to a document's Durable
+// Object. A room can have a document of its own, which is open to the users who may join that room.
 
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { DOCUMENT_SCOPE, isForNetwork } from '../../protocol/core/access/access.ts'
@@ -106,8 +105,8 @@ export function eraseDocumentAttachment(
 
 /**
  * Returns what the caller's token must cover: the room for a room's document, and otherwise the
- * document itself. Every user may open their own *catalogue*, the private document that lists
- * their other documents, so for that it returns undefined.
+ * document itself. Every user may open their own catalogue,
+ * so for that it returns undefined.
  */
 async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
   const room = requestedRoom(c)

@@ -1,4 +1,4 @@
-// Finds the Durable Object that stores a document, which is called its *log*.
+// Finds the Durable Object that stores a document, which is called its log.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -77,7 +77,6 @@ export function requestedRoom(c: EdgeContext): string | undefined {
   return room !== undefined && isReservedName(room) ? undefined : room
 }
 
-/** A user's *catalogue* is the private document that lists all their other documents. */
 export async function deriveCatalogueId(peer: Uint8Array): Promise<string> {
   return toBase64url(await documentId(hash, peer, CATALOGUE_SALT))
 }

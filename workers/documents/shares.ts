@@ -1,6 +1,5 @@
-// Routes for *shares*, which tell a user about a document that they have been added to
-// (protocol/documents/shares.ts). A share waits in the Durable Object of the recipient's
-// *catalogue*, the private document that lists all their other documents.
+// Routes for shares (protocol/documents/shares.ts), which wait in the Durable Object of the
+// recipient's catalogue.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -51,7 +50,7 @@ async function putShare(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
-  const mayShare = await getLog(c, { id: document }).mayShare(callerPeerId(c), recipient)
+  const mayShare = await getLog(c, { id: document }).mayShare(c.get('pass').subject, recipient)
   if (!mayShare) {
     const message = 'only an admin can share a document, and only with a member'
     return refuse(c, 403, 'not-allowed', message)
@@ -78,17 +77,13 @@ async function deleteShare(c: EdgeContext): Promise<Response> {
   const userId = c.get('userId')
   const catalogue = await getCatalogue(c, recipient)
 
-  if (equalBytes(recipient, callerPeerId(c))) {
+  if (equalBytes(recipient, c.get('pass').subject)) {
     await catalogue.deleteShares(document)
   } else if (userId !== undefined) {
     await catalogue.deleteShares(document, userId)
   }
 
   return c.json({})
-}
-
-function callerPeerId(c: EdgeContext): Uint8Array {
-  return c.get('pass').subject
 }
 
 async function getCatalogue(c: EdgeContext, owner: Uint8Array) {

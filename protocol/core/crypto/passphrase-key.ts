@@ -22,7 +22,7 @@ export function isUnguessable(password: string): boolean {
 /**
  * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has
  * none, and a JavaScript implementation would slow down the user more than it slows down an
- * attacker.
+ * attacker. An unguessable password gains nothing from more rounds, and so gets one.
  */
 export async function passphraseKey(
   subtle: Subtle,

@@ -1,6 +1,6 @@
 // Derives the key with which a client proves that it knows a room's password. Anyone who sees a
 // proof or the room's address can test guesses against it, so the key is deliberately slow to
-// derive.
+// derive, unless the password is unguessable.
 
 import { concat, utf8 } from '../base/bytes.ts'
 import { passphraseKey } from './passphrase-key.ts'

@@ -121,9 +121,9 @@ export interface Signatures extends MlDsa {
 
 export interface Suite {
   readonly hash: Hash
-  /** AES-256-GCM, for messages between peers. */
+  /** AES-256-GCM, for messages between peers and for documents. */
   readonly gcm: Aead
-  /** ChaCha20-Poly1305, for features and backups. `key` rejects if its download fails. */
+  /** ChaCha20-Poly1305, for HPKE, features and backups. `key` rejects if its download fails. */
   readonly aead: Aead
   readonly kem: Kem
   readonly signatures: Signatures

@@ -1,12 +1,7 @@
-// Encrypts a document's content with the keys that its members share.
+// Encrypts a document's content with the keys of an epoch, and puts those keys into envelopes.
 //
-// The document's keys change whenever a member is removed, and the time between two changes is an
-// *epoch*. Each epoch has a read key, which all members get, and a write key, which only writers
-// and admins get. They reach each member in an *envelope* in the document's roster of members,
-// which is encrypted to that member's public *sealing key* (member-keys.ts).
-//
-// The content of an envelope is the member's *secret*: the read key, followed by the write key or,
-// for a reader, by a public *verify key* with which it can check that an edit is a writer's.
+// The content of an envelope is the member's secret: the read key, followed by the write key or,
+// for a reader, by the public key with which it verifies that a live edit is a writer's.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
@@ -76,7 +71,7 @@ export class EpochKeys {
       : { kind: 'reader', verifyKey: rest }
 
     const contentKey = await deriveDocumentKey(suite, readKey, 'content')
-    return new EpochKeys(suite, readKey, await suite.aead.key(contentKey), access)
+    return new EpochKeys(suite, readKey, await suite.gcm.key(contentKey), access)
   }
 
   private constructor(suite: Suite, readKey: Uint8Array, cipher: AeadKey, access: WriteAccess) {
@@ -91,6 +86,7 @@ export class EpochKeys {
     this.#proofs = new WriteKeyProofs(suite, proofKey)
   }
 
+  /** Members share the key, so nonces are random. That is safe for 2^32 messages in an epoch. */
   async seal(
     use: KeyUse,
     plaintext: Uint8Array,

@@ -1,6 +1,6 @@
-// Proves that a *live* edit, which the edge relays without storing it, comes from a writer. Stored
+// Proves that a live edit comes from a writer. Stored
 // edits are signed by their author, but an ML-DSA signature is too large and too slow for every
-// keystroke. A live edit therefore proves only that it was made with the *write key*, which all
+// keystroke. A live edit therefore proves only that it was made with the write key, which all
 // writers of the document share.
 //
 // Writers check that with a MAC. Readers must be able to check it without being able to forge it,
@@ -40,7 +40,7 @@ export class WriteKeyProofs {
   readonly #writeKey: Uint8Array
   readonly #macKey = lazy(async () => {
     const key = await deriveDocumentKey(this.#suite, this.#writeKey, 'live mac')
-    return this.#suite.aead.key(key)
+    return this.#suite.gcm.key(key)
   })
   readonly #signingKey = lazy(async () => {
     const seed = await deriveDocumentKey(this.#suite, this.#writeKey, 'live signing')
@@ -53,7 +53,7 @@ export class WriteKeyProofs {
     this.#writeKey = writeKey
   }
 
-  /** The MAC is an AEAD tag over an empty plaintext, with the edit as its associated data. */
+  /** The MAC is GMAC: a GCM tag over an empty plaintext, with the edit as its associated data. */
   async computeMac(nonce: Uint8Array, update: Uint8Array): Promise<Uint8Array> {
     const key = await this.#macKey()
     return key.seal(nonce, update, NO_BYTES)

@@ -1,6 +1,5 @@
 // Derives the keys that belong to one member of a document. The member signs its entries with one,
-// authenticates its socket with another, and uses its *sealing key* to open the *envelopes* in
-// which it receives the keys that all members share (keys.ts).
+// authenticates its socket with another, and opens its envelopes with the third.
 
 import type { KemKeyPair, SigningKey, Suite } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'

@@ -1,8 +1,5 @@
 // Proves that the keys of a document's new member belong to the peer id that is listed with them.
-// Otherwise whoever adds a *slot* to the *roster*, the signed list of members, could list keys of
-// their own under someone else's id.
-//
-// A member's *sealing key* is the public key to which the document's keys are encrypted for it.
+// Otherwise whoever adds a slot to the roster could list keys of their own under someone else's id.
 
 import { concat, equalBytes, utf8, Writer } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'

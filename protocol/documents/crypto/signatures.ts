@@ -2,12 +2,8 @@
 // and checkpoints in its log. The client and the edge use the same checks. roster.ts decides what a
 // signer is allowed to do, and this file checks that the signer really signed it.
 //
-// The *roster* is the document's signed list of members, and has a *slot* for each. An *envelope*
-// holds the document's keys, encrypted for one slot.
-//
-// An entry is *covered* by a later entry of the same signer that contains its hash, so that one
-// signature proves both. A *run* is a series of roster entries in which each is covered by the
-// next, and only the last is signed.
+// An entry is covered by a later entry of the same signer that contains its hash, so that one
+// signature proves both.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'

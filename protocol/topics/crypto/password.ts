@@ -30,9 +30,7 @@ export const PUBLIC: TopicCipher = {
   open: async (_, body) => body,
 }
 
-/**
- * Stretches the password, salted with the topic's name, and derives the tag and the key from it.
- */
+/** Derives the tag and the key from the password, salted with the topic's name. */
 export async function topicCipher(
   subtle: Subtle,
   { hash, aead }: Pick<Suite, 'hash' | 'aead'>,

@@ -3,7 +3,7 @@
 import { pbkdf2Sync } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
+import { isUnguessable, passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import { isErased } from './erasure.ts'
 import { oneRoundKey, oneRoundPlatform } from './one-round.ts'
@@ -35,4 +35,23 @@ it('derives the same key from both Unicode encodings of a passphrase, and erases
 it("salts a room's password with the network and the room", async () => {
   const key = await roomPasswordKey(oneRoundPlatform, 'secret', 'demo', 'lobby')
   expect(key).toEqual(oneRoundKey('secret', 'waypost/1 room password["demo","lobby"]'))
+})
+
+it('takes only a whole random UUID to be unguessable', () => {
+  const uuid = crypto.randomUUID()
+  const guessable = ['correct horse', `${uuid} 1234`, `1234${uuid}`, uuid.replaceAll(/\w/g, '0')]
+
+  expect([uuid, `#${uuid}`].every(isUnguessable)).toBe(true)
+  expect(guessable.filter(isUnguessable)).toEqual([])
+})
+
+it('derives the key of an unguessable password in one round, and stretches any other', async () => {
+  const uuid = crypto.randomUUID()
+  const salt = utf8('salt')
+  expect(await passphraseKey(platformWith({}), uuid, salt)).toEqual(oneRoundKey(uuid, 'salt'))
+
+  // This platform fails unless it is asked for 600,000 rounds.
+  const guessable = uuid.slice(0, 8)
+  const key = await passphraseKey(oneRoundPlatform, guessable, salt)
+  expect(key).toEqual(oneRoundKey(guessable, 'salt'))
 })

@@ -2,9 +2,9 @@
 // misbehave.
 
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
-import type { Rows } from '../../../durable-objects/documents/entry-rows.ts'
 import type { LogClient } from '../../../durable-objects/documents/log-client.ts'
 import { LogServer } from '../../../durable-objects/documents/log-server.ts'
+import type { Rows } from '../../../durable-objects/documents/log-store.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { parseDocumentFrame } from '../../../protocol/documents/frames.ts'

@@ -1,15 +1,10 @@
-// Calculates what the edge charges to a writer's storage budget for each write to a document.
+// Calculates what a change to a document's roster costs in its writer's storage budget.
 //
-// The *roster* is the document's signed list of members, with a *slot* for each. A slot ends when
-// its member is removed, leaves, is demoted or changes its key. An admin's `remove` entry then
-// rotates the document's keys, at once or later. It gives each remaining slot a new *envelope* with
-// those keys, and lists the hashes of the ended slots' edits that stay valid.
-//
-// An admin must be able to do that even if the budget is used up. So each entry that adds a slot
-// pays in advance for one `remove`.
+// An admin must be able to remove a member and rotate the keys even if the budget is used up. So
+// each entry that adds a slot pays in advance for one `remove`.
 
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
 import {
   type EntryKind,
   KEY_ENVELOPE_BYTES,
@@ -17,8 +12,7 @@ import {
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
 import type { KeyRotation, RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { storedBytes } from './entry-rows.ts'
-import type { LogStore } from './log-store.ts'
+import { type LogStore, storageCost, storedBytes, WRITES_PER_ROW } from './log-store.ts'
 
 /**
  * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the
@@ -31,43 +25,50 @@ const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace
 /** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
 const REMOVAL_BYTES = SIZES.signature + 256
 
-/** The budget counts writes of rows: one to insert a row, and one to delete or shrink it later. */
-const WRITES_PER_ROW = 2
+/**
+ * The roster entries with which users lock out a thief, or undo what the thief has done. They may
+ * be paid from a reserve, so that they still work when the normal storage budget is used up.
+ */
+const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
 
 /**
- * Each entry takes one row. Content that does not fit in an entry is stored in *parts*, which take
- * one more row each. `storedBytes` already includes the size of the parts.
+ * Besides its own storage, a run pays for setting up a new document, or else in advance for
+ * removing the slots that it adds.
  */
-export function storageCost(
-  entries: readonly LogEntry[],
-  { partCount = 0, extra = NOTHING }: { partCount?: number; extra?: Amount } = {},
-): Amount {
-  return {
-    rows: WRITES_PER_ROW * (entries.length + partCount) + extra.rows,
-    bytes: storedBytes(entries) + extra.bytes,
-  }
-}
-
-/** Returns what these roster entries pay in advance for removing the slots that they add. */
-export function prepaymentFor(entries: readonly LogEntry[]): Amount {
-  const slotCount = entries.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
-  return {
+export function runCost(run: readonly LogEntry[]): Amount {
+  const slotCount = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
+  const prepayment = {
     rows: WRITES_PER_ROW * slotCount,
     bytes: slotCount * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES),
   }
+
+  const extra = run[0]?.kind === 'create' ? NEW_DOCUMENT_COST : prepayment
+  const { rows, bytes } = storageCost(run)
+  return { rows: rows + extra.rows, bytes: bytes + extra.bytes }
 }
 
-export function envelopeBytes({ envelopes }: LogEntry): number {
+/** True for a demotion and for `RESERVE_KINDS`. `change` is that of the run's first entry. */
+export function mayUseReserve(run: readonly LogEntry[], change: RosterChange): boolean {
+  const isDemotion = run.length === 1 && change.added?.isDemoted === true
+  return isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
+}
+
+function envelopeBytes({ envelopes }: LogEntry): number {
   return envelopes.length * KEY_ENVELOPE_BYTES
 }
 
 /**
- * Returns the size of all envelopes that a rotation needs, less the `paidBytes` that its writer was
- * charged for them. An entry may arrive without its envelopes. They count even then, because a
- * later prepaid `remove` could store a full set for free.
+ * Returns the size of all envelopes that a rotation needs, less those that its writer was charged
+ * for. An entry may arrive without its envelopes. They count even then, because a later prepaid
+ * `remove` could store a full set for free.
  */
-export function unpaidEnvelopeBytes({ rotation }: RosterChange, paidBytes: number): number {
+export function unpaidEnvelopeBytes(
+  entry: LogEntry,
+  { rotation }: RosterChange,
+  isPrepaid: boolean,
+): number {
   const allEnvelopeBytes = (rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
+  const paidBytes = isPrepaid ? 0 : envelopeBytes(entry)
   return Math.max(0, allEnvelopeBytes - paidBytes)
 }
 
