@@ -14,7 +14,12 @@ import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
-import { fromStoredPayer, isAccount, type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
+import {
+  fromStoredPayer,
+  isAccount,
+  type Payer,
+  withReserve,
+} from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -247,7 +252,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    const cost = (TOKENS_BY_KIND[frame.kind] ?? TOKENS_FOR_OTHER_KINDS) + bytes.length * TOKENS_PER_BYTE
+    const cost =
+      (TOKENS_BY_KIND[frame.kind] ?? TOKENS_FOR_OTHER_KINDS) + bytes.length * TOKENS_PER_BYTE
     if (!this.sockets.spendOrClose(socket, SOCKET_RATE, cost)) {
       return
     }
@@ -333,22 +339,22 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   /** Checks in the user directory whether the lease's user may use this identity's key. */
   async #lookUpKeyStatus(peerId: Uint8Array, lease: Lease | undefined): Promise<KeyStatus> {
-  // An edge without logins has no users that a key could belong to.
-  if (lease === undefined) {
-    return 'usable'
-  }
+    // An edge without logins has no users that a key could belong to.
+    if (lease === undefined) {
+      return 'usable'
+    }
 
-  const id = peerIdText(peerId)
-  const owner = await findOwner(this.env, this.#network, id)
-  if (owner === undefined || owner.userId === lease.grant?.userId) {
-    return 'usable'
-  }
+    const id = peerIdText(peerId)
+    const owner = await findOwner(this.env, this.#network, id)
+    if (owner === undefined || owner.userId === lease.grant?.userId) {
+      return 'usable'
+    }
 
-  // The directory also finds the owners of earlier keys. `owner.id` is that of the current one.
-  const wasReplaced = owner.id !== id
-  const mayBeStolen = owner.isKeyExposed || wasReplaced
-  return mayBeStolen ? 'exposed' : 'foreign'
-}
+    // The directory also finds the owners of earlier keys. `owner.id` is that of the current one.
+    const wasReplaced = owner.id !== id
+    const mayBeStolen = owner.isKeyExposed || wasReplaced
+    return mayBeStolen ? 'exposed' : 'foreign'
+  }
 
   /**
    * Makes room for a new socket if it can, so that one member cannot lock out the admin. It closes

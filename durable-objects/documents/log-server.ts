@@ -1,6 +1,6 @@
 // The edge's side of one document's protocol, which protocol/documents/README.md specifies: who may
-// do what, reading, appending, compacting, changing the roster, and relaying live frames. The server
-// cannot decrypt anything, so it checks only authors and sizes. It uses no platform APIs.
+// do what, reading, appending, compacting, changing the roster, and relaying live frames. The
+// server cannot decrypt anything, so it checks only authors and sizes. It uses no platform APIs.
 //
 // 1. Requests run one at a time, so the log and the roster do not change across an `await`.
 // 2. A write is paid for before it is stored. If the client's budget is used up, `pay` throws, and
@@ -48,7 +48,11 @@ import {
   LIVE_BYTES_MAX,
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
-import { type RosterChange, type RosterSlot, slotKind } from '../../protocol/documents/roster-slot.ts'
+import {
+  type RosterChange,
+  type RosterSlot,
+  slotKind,
+} from '../../protocol/documents/roster-slot.ts'
 import type { KeyStatus, LogCaller, LogClient } from './log-client.ts'
 import { LogStore, type Rows, storageCost, storedBytes } from './log-store.ts'
 import { isPrepaidRemoval, mayUseReserve, runCost, unpaidEnvelopeBytes } from './roster-costs.ts'
@@ -531,7 +535,9 @@ export class LogServer {
     return 'ok'
   }
 
-  /** The roster's rules that only the edge can check, since they depend on the socket or the time. */
+  /**
+   * The roster's rules that only the edge can check, since they depend on the socket or the time.
+   */
   async #mayUploadToRoster(client: LogClient, entry: LogEntry): Promise<boolean> {
     const { roster } = this.log
     const signer = roster.signerOf(entry)

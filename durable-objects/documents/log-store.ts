@@ -262,20 +262,20 @@ export class LogStore {
   rosterEntriesAfter(version: number): Uint8Array[] {
     const page: LogEntry[] = []
     for (const run of splitIntoRuns(this.roster.entries.slice(version))) {
-    if (storedBytes(page) >= CHUNK_BYTES) {
-      break
+      if (storedBytes(page) >= CHUNK_BYTES) {
+        break
+      }
+
+      page.push(...run)
     }
 
-    page.push(...run)
-  }
-
-  // An entry loses its signature if the next one proves it too. The exception is when that next
-  // entry carries envelopes.
-  return page.map((entry, index) => {
-    const next = page[index + 1]
-    const isSignedByNext = next?.envelopes.length === 0 && isCoveredBy(entry, next)
-    return encodeLogEntry(isSignedByNext ? withoutSignature(entry) : entry)
-  })
+    // An entry loses its signature if the next one proves it too. The exception is when that next
+    // entry carries envelopes.
+    return page.map((entry, index) => {
+      const next = page[index + 1]
+      const isSignedByNext = next?.envelopes.length === 0 && isCoveredBy(entry, next)
+      return encodeLogEntry(isSignedByNext ? withoutSignature(entry) : entry)
+    })
   }
 
   /** A deleted document can be restored for a while. This is when it is erased for good. */

@@ -151,6 +151,4 @@ export function isSigned(
 }
 
 export const unseal = (readKey: Uint8Array, use: string, sealed: Buffer) =>
-  gcm(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(
-    sealed.subarray(12),
-  )
+  gcm(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(sealed.subarray(12))
