@@ -1,6 +1,5 @@
 // The public types of `waypost/documents`.
 
-import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type {
   Attachment,
@@ -19,6 +18,7 @@ import type {
   PresenceScope,
   Room,
 } from '../core/index.ts'
+import type { Doc } from './yjs.ts'
 
 /** The options of `openDocument()`. */
 export interface DocumentOptions extends HandleOptions {

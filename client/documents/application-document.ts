@@ -1,9 +1,9 @@
 // A document as the application has it, from the first `openDocument()` until its last handle has
-// closed. It has its Y.Doc at once, and fills it in up to three steps:
+// closed. It has its local document at once, and brings that up to date in three steps:
 //
-// 1. While the client is starting, a *preview* shows this device's copy (preview.ts).
-// 2. Once the client is ready, we find the document's keys, and start its *engine*, which loads,
-//    stores and syncs the Y.Doc (start-syncing.ts). Temporary failures are retried.
+// 1. If the client is still starting, we load this device's copy by ourselves.
+// 2. Once the client is ready, we find the document's keys, and start its replica. That loads the
+//    copy if we have not. Temporary failures are retried.
 // 3. If this device does not know yet that we are a member, we wait for the edge to admit us.
 //
 // The document is *ready* when it has its content, from this device or from the edge.
@@ -15,63 +15,127 @@
 // 2. The resource ends, normally when the application has called `close()` on the last handle.
 //    Nothing is saved after that, and a later edit is reported as an uncaught error.
 
-import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../protocol/core/base/promises.ts'
-import { Listeners, type ReadyWaypost, type Resource, type Waypost } from '../core/index.ts'
-import { delayClose, getOpenHandle, keepTrying } from '../core/internals.ts'
-import type { PrivateDocumentEvents, Role } from './api.ts'
-import type { DocumentSettings, DocumentTarget } from './arguments.ts'
-import { diverged } from './divergence.ts'
-import { formatUrl, parseId } from './document-url.ts'
-import { loadCalls } from './load.ts'
-import { DocumentPresence } from './presence.ts'
-import { Preview } from './preview.ts'
+import { isUnguessable } from '../../protocol/core/crypto/passphrase-key.ts'
+import { problemError } from '../../protocol/documents/problems.ts'
+import { Listeners, loadCode, oncePer, type Resource, type Waypost } from '../core/index.ts'
 import {
-  isVoluntarySignOut,
-  lostEditError,
-  problemError,
-  reportUncaught,
-  unsavedEditsError,
-} from './problems.ts'
-import type { SyncEngine } from './sync-engine.ts'
-import { hasContent } from './updates.ts'
+  delayClientUntil,
+  delayClose,
+  type EarlyStorage,
+  getOpenHandle,
+  ignoreStorageFailure,
+  keepTrying,
+  openEarlyStorage,
+  withDownloadTimeout,
+} from '../core/internals.ts'
+import type { PrivateDocumentEvents, Role } from './api.ts'
+import type { DocumentTarget } from './document-url.ts'
+import { LocalDocument, openDocumentChannel, reportUncaught } from './local-document.ts'
+import type { MemberList } from './members/member-list.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import { DocumentPresence } from './peers/presence.ts'
+import type { Replica } from './replica.ts'
+import { derivePasswordSeed, toShortcutKey } from './storage/keys.ts'
+import { type DocumentStore, readStoredContent } from './storage/stored-copy.ts'
+import type { Doc } from './yjs.ts'
 
-/** How long closing waits for the engine, if nothing else can save the edits. */
+/** How long closing waits for the replica, if nothing else can save the edits. */
 const CLOSE_WAIT_MS = 10_000
-/** How long it then waits for an engine that is loading. That is slower only if storage hangs. */
+
+/** How long it then waits for a replica that is loading. That is slower only if storage hangs. */
 const LOADING_WAIT_MS = 1_000
 
+/** The options of a document, checked and with their defaults. */
+export interface DocumentSettings {
+  /** The application's own Y.Doc. */
+  readonly doc: Doc | undefined
+
+  readonly initial: ((doc: Doc) => void) | undefined
+
+  /** The option `version`. It has another name, because the roster has versions too. */
+  readonly schema: number
+
+  readonly listed: boolean
+}
+
+/** What the application's calls need. It exists once we are admitted. */
+export interface Engine {
+  readonly documents: OpenDocuments
+  readonly replica: Replica
+
+  /** Undefined for a room's document. */
+  readonly members: MemberList | undefined
+}
+
+export const loadEngine = () => withDownloadTimeout(loadCode(() => import('./open-documents.ts')))
+
+export const loadMemberList = () => loadCode(() => import('./members/member-list.ts'))
+
+/**
+ * A client's documents, until they have closed without losing edits, or the application has been
+ * told of that. The `close()` of a document's handle normally does so, and otherwise the client's.
+ */
+export const getApplicationDocuments = oncePer((waypost: Waypost) => {
+  const documents = new Set<ApplicationDocument>()
+
+  const closeAll = async () => {
+    await Promise.all([...documents].map(({ resource }) => resource.end(waypost.error)))
+    const [loss] = [...documents].flatMap((document) => document.takeLoss() ?? [])
+
+    // We can reject the application's own call. Otherwise nobody is there to catch the error.
+    if (loss !== undefined && waypost.error === undefined) {
+      throw loss
+    }
+
+    // A sign-out without a `reason` is voluntary, so the user has agreed to give up unsent work.
+    const isAgreed = waypost.error?.code === 'signed-out' && waypost.error.reason === undefined
+    if (loss !== undefined && !isAgreed) {
+      reportUncaught(loss)
+    }
+  }
+
+  waypost.signal.addEventListener('abort', () => delayClose(waypost, closeAll()))
+  return documents
+})
+
 /** The document that most recently used each Y.Doc, which the application may reuse. */
-const documentsByDoc = new WeakMap<Y.Doc, ApplicationDocument>()
+const documentsByDoc = new WeakMap<Doc, ApplicationDocument>()
 
 export class ApplicationDocument {
-  readonly doc: Y.Doc
+  readonly target: DocumentTarget
+  readonly resource: Resource<PrivateDocumentEvents>
+  readonly local: LocalDocument
   readonly presence = new DocumentPresence()
+
   /** `status` also fires after the first stage of closing, unlike the resource's events. */
   readonly events = new Listeners<{ status(): void }>('document', ['status'])
-  /** Resolves when the engine has started and we are admitted. Rejects if we end before that. */
-  readonly whenAdmitted: Promise<SyncEngine>
+
+  engine: Engine | undefined
+
+  /** Rejects if we end before we are admitted. */
+  readonly whenAdmitted: Promise<Engine>
+
   readonly #waypost: Waypost
-  readonly #target: DocumentTarget
   readonly #settings: DocumentSettings
-  readonly #resource: Resource<PrivateDocumentEvents>
+
   /** Ends the three steps. That may be later than the resource's end, for the sake of edits. */
   readonly #givingUp = new AbortController()
-  readonly #starting: Promise<void>
-  #preview: Preview | undefined
-  #engine: SyncEngine | undefined
-  #isAdmitted = false
-  /** The edits that were made before the engine started, unless the preview has committed them. */
-  #earlyEdits: Uint8Array[] = []
-  #hasUnstoredEdits = false
-  /** Why the latest attempt to start the client or the engine has failed. */
+
+  readonly #starting: Promise<() => Promise<Engine>>
+  #replica: Replica | undefined
+
+  /** Open from the first step until the client's storage has taken its place. */
+  #earlyStorage: EarlyStorage | undefined
+
+  /** Why the latest attempt to start the client or the replica has failed. */
   #failure: WaypostError | undefined
-  /** Set if we have ended before the engine had started, and have lost edits. */
-  #earlyLoss: WaypostError | undefined
+
+  #loss: WaypostError | undefined
   #isRoomOffline = false
-  #reportedStatus = ''
+  #reported: readonly unknown[]
 
   constructor(
     waypost: Waypost,
@@ -80,61 +144,50 @@ export class ApplicationDocument {
     resource: Resource<PrivateDocumentEvents>,
     predecessor: Promise<unknown> | undefined,
   ) {
-    this.doc = settings.options.doc ?? new Y.Doc()
+    this.target = target
+    this.resource = resource
+    this.local = new LocalDocument(settings.doc)
     this.#waypost = waypost
-    this.#target = target
     this.#settings = settings
-    this.#resource = resource
-    this.#hasUnstoredEdits = hasContent(this.doc)
-    this.#reportedStatus = this.#statusFingerprint
+    this.#reported = this.#reportedFields
 
-    documentsByDoc.set(this.doc, this)
-    this.doc.on('beforeObserverCalls', this.#listenIfEdit)
-    this.doc.once('destroy', () => void resource.end().then(() => this.reportEarlyLoss()))
+    const { local } = this
+    local.onChange = this.#update
+    local.doc.once('destroy', () => void resource.end())
+
+    // The application may go on using a Y.Doc of its own, or reopen the document with ours.
+    local.onLostEdit = () => {
+      if (settings.doc === undefined && documentsByDoc.get(local.doc) === this) {
+        const problem = 'an edit was not saved, because its document is closed'
+        reportUncaught(new WaypostError('closed', problem, { cause: resource.error }))
+      }
+    }
+
+    // A document that has stopped syncing still saves its Y.Doc, until another one takes that over.
+    const earlier = documentsByDoc.get(local.doc)
+    const earlierEnd = earlier?.resource.state === 'closed' && earlier.resource.end(earlier.resource.error)
+    documentsByDoc.set(local.doc, this)
+    getApplicationDocuments(waypost).add(this)
+
     resource.onEnd = (error) => this.#close(error)
-    resource.timeoutError = () => resource.error ?? this.#engine?.document.delayError
+    resource.timeoutError = () => resource.error ?? this.#replica?.connectionError
 
-    this.#starting = this.#start(predecessor)
-    this.whenAdmitted = this.#starting.then(() => this.#waitForAdmission())
+    this.#starting = this.#start(predecessor || earlierEnd ? Promise.all([predecessor, earlierEnd]) : undefined)
+    this.whenAdmitted = this.#starting.then((admit) => admit())
     this.whenAdmitted.catch((error) => resource.end(error))
   }
 
   // ---- what the handles show --------------------------------------------------------------------
 
-  /** Undefined until we are admitted. */
-  get engine(): SyncEngine | undefined {
-    return this.#isAdmitted ? this.#engine : undefined
-  }
-
-  get id(): string | undefined {
-    return (this.#engine?.document ?? this.#preview)?.id
-  }
-
-  get url(): string | undefined {
-    const { id } = this
-    return id && formatUrl({ id: parseId(id) })
-  }
-
   /** An editor that follows the role must stop once a failure has ended all saving. */
   get role(): Role | undefined {
-    const hasFailed = this.#resource.closed.aborted && this.#resource.error !== undefined
-    return hasFailed ? undefined : (this.#engine?.document ?? this.#preview)?.role
+    const hasFailed = this.resource.closed.aborted && this.resource.error !== undefined
+    return hasFailed ? undefined : (this.#replica?.status ?? this.local).role
   }
 
-  get saved(): 'memory' | 'device' | 'edge' {
-    if (this.#engine !== undefined) {
-      return this.#engine.document.ownWorkSaved
-    }
-
-    const isLost = diverged.has(this.doc) || this.#resource.error?.reason === 'storage-evicted'
-    return this.#hasUnstoredEdits || isLost ? 'memory' : (this.#preview?.saved ?? 'edge')
-  }
-
-  /**
-   * True if an editor may be attached, whose edits must still be saved after syncing has stopped.
-   */
+  /** True if an editor may be attached, whose edits must be saved after syncing has stopped. */
   get isInUse(): boolean {
-    return this.#resource.isReady || this.saved !== 'edge'
+    return this.resource.isReady || this.local.ownWorkSaved !== 'edge'
   }
 
   /** A room's document is online only while its room is. */
@@ -145,65 +198,78 @@ export class ApplicationDocument {
 
   /** Passes the state on to the handles. Call it whenever anything may have changed. */
   readonly #update = (): void => {
-    const resource = this.#resource
-    const document = this.engine?.document
+    const { resource, local } = this
+    const status = this.engine?.replica.status
+    const error = this.#findError()
 
     // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
     // second stage of closing, as we do if the application has never used the document.
-    if (document?.hasStoppedSyncing || document?.isErased || document?.problem === 'discarded') {
-      const maySaveEdits = this.isInUse && !document.isErased && document.problem !== 'discarded'
+    if (local.isDiscarded || status?.hasEnded) {
+      const maySaveEdits = this.isInUse && !local.copy.isFrozen && error?.code !== 'discarded'
       if (maySaveEdits) {
-        resource.setState('closed', document.error)
+        resource.setState('closed', error)
       } else {
-        void resource.end(document.error)
+        void resource.end(error)
       }
-    } else if (resource.isReady || this.#preview !== undefined || document?.hasContent) {
-      const isOnline = document?.synced && !this.#isRoomOffline
-      resource.setState(
-        isOnline ? 'online' : 'offline',
-        document?.error ?? this.#previewError,
-        true,
-      )
+    } else if (resource.isReady || (status ? status.isSynced || local.hadContent : this.#earlyStorage)) {
+      resource.setState(status?.isSynced && !this.#isRoomOffline ? 'online' : 'offline', error, true)
     } else {
-      resource.setState('loading', this.#findLoadingError())
+      resource.setState('loading', error)
     }
 
-    if (this.#statusFingerprint !== this.#reportedStatus) {
-      this.#reportedStatus = this.#statusFingerprint
+    const before = this.#reported
+    this.#reported = this.#reportedFields
+    if (this.#reported.some((value, index) => value !== before[index])) {
       this.events.emit('status')
     }
   }
 
-  get #statusFingerprint(): string {
-    const { error } = this.#resource
-    return `${this.role} ${this.saved} ${error?.code} ${error?.attachmentId}`
-  }
-
-  get #previewError(): WaypostError | undefined {
-    const { failure, role } = this.#preview ?? {}
-    if (failure !== undefined) {
-      return this.#unlessRepeated(problemError('storage-failed', failure))
-    }
-
-    const hasReaderEdited = role === 'read' && this.#hasUnstoredEdits
-    return hasReaderEdited ? this.#unlessRepeated(problemError('read-only')) : undefined
-  }
-
-  #findLoadingError(): WaypostError | undefined {
-    const document = this.#engine?.document
-    return this.#unlessRepeated(document ? (document.error ?? document.outageError) : this.#failure)
+  get #reportedFields(): readonly unknown[] {
+    const { error } = this.resource
+    return [this.role, this.local.ownWorkSaved, error?.code, error?.attachmentId]
   }
 
   /** Keeps the current error if the new one says the same, so that retries cause no events. */
-  #unlessRepeated(error: WaypostError | undefined): WaypostError | undefined {
-    const current = this.#resource.error
+  #findError(): WaypostError | undefined {
+    const current = this.resource.error
+    const error = this.#replica ? this.#findReplicaError(this.#replica) : this.#findLocalError()
+
     return error?.message === current?.message ? current : error
+  }
+
+  #findReplicaError({ status, error, connectionError }: Replica): WaypostError | undefined {
+    if (this.resource.isReady || (this.engine && (this.local.hadContent || status.hasEnded))) {
+      return error
+    }
+
+    // If the edge knows none of our keys, waiting for admission ends with a better error.
+    const isUnknown = status.problem === 'refused' && status.refusal === undefined
+    return (isUnknown ? undefined : error) ?? (status.lossCount > 0 ? connectionError : undefined)
+  }
+
+  #findLocalError(): WaypostError | undefined {
+    const { isDiscarded, copy, role, hasDiverged } = this.local
+    if (isDiscarded) {
+      return problemError('discarded')
+    }
+    if (copy.failure !== undefined) {
+      return problemError('storage-failed', copy.failure)
+    }
+    if (role === 'read' && hasDiverged) {
+      return problemError('read-only')
+    }
+
+    return this.#earlyStorage ? undefined : this.#failure
   }
 
   // ---- starting ---------------------------------------------------------------------------------
 
-  async #start(predecessor: Promise<unknown> | undefined): Promise<void> {
+  /** Takes the first two steps, and resolves to the function that takes the third. */
+  async #start(predecessor: Promise<unknown> | undefined): Promise<() => Promise<Engine>> {
+    const { target, local, resource } = this
     const { signal } = this.#givingUp
+    const waypost = this.#waypost
+
     const clientReady = this.#followClient()
     clientReady.catch(() => {}) // It is awaited below, unless we have ended by then.
 
@@ -211,53 +277,72 @@ export class ApplicationDocument {
       await predecessor
     }
 
-    // The engine merges a Y.Doc that the application has supplied, so it must hold nothing else.
-    if (this.#settings.options.doc === undefined) {
-      await this.#showPreview()
+    // The application's own Y.Doc must not get the content of a user who turns out to be another.
+    if (this.#settings.doc === undefined) {
+      await this.#loadEarly()
     }
 
-    const waypost = await clientReady
-    if (this.#preview !== undefined && this.#preview.identityId !== waypost.id) {
+    await clientReady
+    if (this.#earlyStorage !== undefined && this.#earlyStorage.identityId !== waypost.id) {
       throw new WaypostError('identity-conflict', 'the document was opened for another identity', {
         reason: 'identity-replaced',
         hint: 'Another user has logged in, or this one has a new identity. Open the document again.',
       })
     }
 
-    const findDocument = async () => {
-      const code = await loadCalls()
-      return { code, found: await code.findDocument(waypost, this.#target) }
+    const find = async () => {
+      const [engineCode, memberCode] = await Promise.all([
+        loadEngine(),
+        target.room === undefined ? withDownloadTimeout(loadMemberList()) : undefined,
+      ])
+
+      const documents = engineCode.getOpenDocuments(waypost)
+      return { documents, memberCode, found: await documents.find(target) }
+    }
+    const finding = keepTrying(find, signal, (error) => this.#showFailure(error))
+    const { documents, memberCode, found } = await orAborted(finding, signal)
+
+    if (local.copy.id !== undefined && local.copy.id !== toBase64url(found.access.id)) {
+      throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
+        reason: 'identity-replaced',
+        hint: 'Open it again, and pass this `doc` to keep the content.',
+      })
     }
 
-    const retrying = keepTrying(findDocument, signal, (error) => this.#showFailure(error))
-    const { code, found } = await orAborted(retrying, signal)
-    await this.#endPreview(toBase64url(found.access.id))
-    signal.throwIfAborted()
+    const { replica, admit } = await documents.open(found, this.#settings, local, this.presence)
+    this.#replica = replica
+    replica.events.add('status', this.#update)
+    void local.copy.commit().then(() => this.#closeEarlyStorage())
+    this.#forgetRecoveredLosses()
 
-    this.#engine = await code.startSyncing(waypost, found, this.#settings, {
-      doc: this.doc,
-      presence: this.presence,
-      takeEdits: () => this.#takeEarlyEdits(),
-    })
+    return async () => {
+      this.#update()
+      await admit(resource.closed)
 
-    void this.#preview?.close()
-    this.#preview = undefined
-    this.#earlyEdits = []
-    this.#engine.document.on('status', this.#update)
-    this.#engine.document.on('members', (members) => this.#resource.emit('members', members))
+      const onMembers = () => resource.emit('members', members?.list() ?? [])
+      const members = memberCode && new memberCode.MemberList(documents, replica, found.origin.name, onMembers)
+      this.engine = { documents, replica, members }
+
+      this.#update()
+      if (members !== undefined) {
+        onMembers()
+      }
+
+      return this.engine
+    }
   }
 
   /** Resolves when the client is ready. Until then, we fail and close when it does. */
-  #followClient(): Promise<ReadyWaypost> {
+  #followClient(): Promise<void> {
     const { signal } = this.#givingUp
-    const { promise, resolve, reject } = Promise.withResolvers<ReadyWaypost>()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
 
     getOpenHandle(this.#waypost, 'openDocument').follow(signal, ({ state, error, isReady }) => {
       if (state === 'closed') {
-        void this.#resource.end(error)
+        void this.resource.end(error)
         reject(this.#waypost.signal.reason)
       } else if (isReady) {
-        resolve(this.#waypost as ReadyWaypost)
+        resolve()
       } else {
         this.#showFailure(error)
       }
@@ -271,193 +356,128 @@ export class ApplicationDocument {
     this.#update()
   }
 
-  async #showPreview(): Promise<void> {
-    const preview = await Preview.open(this.#waypost, this.#target)
-    if (preview === undefined || this.#givingUp.signal.aborted) {
-      return preview?.close()
+  /**
+   * Shows the stored copy if this device has all of it, and we were a member at its last sync. After
+   * a failure of the storage we leave that to the client, which then repairs or reports it.
+   */
+  async #loadEarly(): Promise<void> {
+    const { target, local } = this
+    const opening = openEarlyStorage(this.#waypost, 'documents')
+    const reading = opening.then((early) => early && this.#read(early)).catch(ignoreStorageFailure)
+
+    // Starting the client blocks the page's thread, so a quick read goes first. The read is slow
+    // only with a guessable password, whose key must be derived again on every page load.
+    if (target.password === undefined || isUnguessable(target.password)) {
+      delayClientUntil(this.#waypost, reading)
     }
 
-    this.#preview = preview
-    const editsSoFar = this.#earlyEdits
-    this.#hasUnstoredEdits = !editsSoFar.every((update) => preview.store(update))
+    const [early, stored] = await Promise.all([opening, reading])
+    const { role, isComplete } = stored?.content ?? {}
+    if (early === undefined || stored === undefined || !isComplete || !role || role === 'none') {
+      return void early?.close()
+    }
 
-    preview.show(this.doc, {
-      onChange: this.#update,
-      onEnd: (error) => void this.#resource.end(error),
+    // With logins we wait for the server, and meanwhile another tab may discard what we have read.
+    let isOutdated = false
+    const channel = openDocumentChannel(stored.store, stored.content.id)
+    channel?.addEventListener('message', () => {
+      isOutdated = true
     })
+
+    const isAllowed = await early.isAllowed.finally(() => channel?.close())
+    if (!isAllowed || isOutdated || this.#givingUp.signal.aborted) {
+      return void early.close()
+    }
+
+    this.#earlyStorage = early
+    void early.ended.then((error) => this.resource.end(error))
+
+    local.role = role
+    local.load(stored.store, stored.content)
     this.#update()
   }
 
-  /** Throws if the preview has shown another document than the one that the client has found. */
-  async #endPreview(id: string): Promise<void> {
-    const preview = this.#preview
-    if (preview === undefined) {
-      return
+  async #read({ storage, storageOf, suite, identityId, network }: EarlyStorage) {
+    const seed = await derivePasswordSeed(this.#waypost, network, this.target)
+    const id = await storage.get(await toShortcutKey(suite.hash, identityId, this.target, seed))
+
+    const store: DocumentStore = {
+      identityId,
+      network,
+      storage,
+      files: storageOf('attachments'),
+      isPersistent: true,
+      isEvicted: () => this.resource.error?.reason === 'storage-evicted',
+      commit: storage.commit,
     }
 
-    if (preview.id !== id) {
-      throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
-        reason: 'identity-replaced',
-        hint: 'Open it again, and pass this `doc` to keep the content.',
-      })
-    }
-
-    const acceptedCount = this.#hasUnstoredEdits ? 0 : this.#earlyEdits.length
-    await preview.stopStoring()
-
-    if (preview.saved !== 'memory') {
-      this.#earlyEdits.splice(0, acceptedCount)
-    }
+    return id && { store, content: await readStoredContent(store, new TextDecoder().decode(id)) }
   }
 
-  async #waitForAdmission(): Promise<SyncEngine> {
-    const engine = this.#engine as SyncEngine
-    this.#update()
-    await engine.admit(this.#resource.closed)
-
-    this.#isAdmitted = true
-    this.#update()
-    this.#resource.emit('members', engine.document.members.list())
-
-    return engine
-  }
-
-  // ---- edits before the engine has started ------------------------------------------------------
-
-  /** Listening to the preview's transaction would make Yjs encode the whole document for us. */
-  readonly #listenIfEdit = ({ origin }: Y.Transaction): void => {
-    const preview = this.#preview
-
-    // After the stored content, Yjs may clean up formatting, which looks like an edit.
-    const isFromPreview = preview?.isShowing && (origin === preview || preview.role === 'read')
-    this.doc[isFromPreview ? 'off' : 'on']('update', this.#recordEdit)
-  }
-
-  readonly #recordEdit = (update: Uint8Array): void => {
-    this.#earlyEdits.push(update)
-    this.#hasUnstoredEdits = !this.#preview?.store(update) || this.#hasUnstoredEdits
-    this.#update()
-  }
-
-  /** Returns what storage may lack of the Y.Doc. The engine listens for edits from now on. */
-  #takeEarlyEdits(): Uint8Array[] {
-    const { doc } = this
-    this.#stopRecordingEdits()
-
-    if (this.#preview === undefined) {
-      return hasContent(doc) ? [Y.encodeStateAsUpdate(doc)] : []
-    }
-
-    return this.#earlyEdits
-  }
-
-  #stopRecordingEdits(): void {
-    this.doc.off('beforeObserverCalls', this.#listenIfEdit)
-    this.doc.off('update', this.#recordEdit)
+  #closeEarlyStorage(): Promise<void> | undefined {
+    return this.#earlyStorage?.close()
   }
 
   // ---- closing ----------------------------------------------------------------------------------
 
   async #close(error: WaypostError | undefined): Promise<void> {
-    if (this.#engine === undefined) {
-      return this.#closeWhileStarting(error)
-    }
-
-    this.#givingUp.abort(this.#resource.closed.reason)
-    await this.#engine.document.close(() => this.#reportNextEdit())
-  }
-
-  async #closeWhileStarting(error: WaypostError | undefined): Promise<void> {
+    const { local, resource } = this
     const started = Promise.allSettled([this.#starting])
 
-    // Only an engine can save these edits. It can start even while the client is closing.
-    if (this.#hasUnstoredEdits && error === undefined && !this.#resource.client?.isIdle) {
+    // Only a replica can save these edits. It can start even while the client is closing.
+    const needsReplica = local.hasEditsAtRisk && error === undefined && !resource.client?.isIdle
+    if (this.#replica === undefined && needsReplica) {
       await withDeadline(started, CLOSE_WAIT_MS, () => {})
     }
 
-    this.#givingUp.abort(this.#resource.closed.reason)
-    await withDeadline(started, LOADING_WAIT_MS, () => {
-      void started.then(() => this.#engine?.document.close())
-    })
-
-    const loss = await (this.#engine ? this.#closeNewEngine(this.#engine) : this.#closePreview())
-    if (loss === undefined || error?.code === 'discarded' || isVoluntarySignOut(error)) {
-      return
+    this.#givingUp.abort(resource.closed.reason)
+    if (this.#replica === undefined) {
+      await withDeadline(started, LOADING_WAIT_MS, () => void started.then(() => this.#replica?.close()))
     }
 
-    // We reject the application's own call of `close()`, if there is one.
-    if (error !== undefined) {
-      reportUncaught(loss)
-    } else if (this.#waypost.signal.aborted) {
-      delayClose(this.#waypost, Promise.reject(loss))
+    await (this.#replica ?? local).close()
+    await this.#closeEarlyStorage()
+
+    // A Y.Doc that had diverged before it was passed to us has lost nothing here.
+    const wasRefusedAsDiverged = this.#replica === undefined && error?.code === 'discarded'
+    if (local.hasEditsAtRisk && !wasRefusedAsDiverged) {
+      this.#loss = this.#describeLoss(error)
     } else {
-      this.#earlyLoss = loss
+      getApplicationDocuments(this.#waypost).delete(this)
     }
   }
 
-  /** Resolves to the error for lost edits, which the client may be too far closed to report. */
-  async #closeNewEngine({ document, registry }: SyncEngine): Promise<WaypostError | undefined> {
-    await document.close(() => this.#reportNextEdit())
-    return registry.unsavedEdits.take(document.id)
-  }
+  #describeLoss(closedBy: WaypostError | undefined): WaypostError {
+    const replica = this.#replica
+    const isEvicted = this.local.copy.store?.isEvicted()
+    const cause = replica && !isEvicted ? (replica.error ?? replica.connectionError) : (closedBy ?? this.#findLocalError())
 
-  /** Resolves to the error for the edits that no preview has stored. */
-  async #closePreview(): Promise<WaypostError | undefined> {
-    await this.#preview?.close()
-    this.#stopRecordingEdits()
-    this.#reportNextEdit()
-    this.doc.once('update', () => {
-      this.#hasUnstoredEdits = true
+    const reason = cause?.message ?? 'the edge did not confirm them in time'
+    return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
+      cause,
+      hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
     })
-
-    const hasLostEdits = this.#earlyEdits.length > 0 && this.saved === 'memory'
-    return hasLostEdits ? unsavedEditsError(this.#resource.error ?? this.#failure) : undefined
   }
 
   /** Returns the error for the edits that closing has lost, the first time that it is called. */
   takeLoss(): WaypostError | undefined {
-    const earlyLoss = this.#earlyLoss
-    this.#earlyLoss = undefined
-
-    const engine = this.#engine
-    return earlyLoss ?? engine?.registry.unsavedEdits.take(engine.document.id)
+    const isUnreported = this.#loss !== undefined && getApplicationDocuments(this.#waypost).delete(this)
+    return isUnreported ? this.#loss : undefined
   }
 
   /**
-   * Call this after a closing that cannot reject. A running engine leaves its loss for
-   * `waypost.close()` to report.
+   * A temporary identity's storage lives in memory, so edits that were unsent when this document
+   * last closed counted as lost. We have just loaded them again, so they can still be sent.
    */
-  reportEarlyLoss(): void {
-    if (this.#earlyLoss !== undefined) {
-      reportUncaught(this.takeLoss())
-    }
-  }
+  #forgetRecoveredLosses(): void {
+    const { copy, hasUnsentEdits } = this.local
 
-  /** Reports the first edit that the user makes after we have stopped saving the Y.Doc. */
-  #reportNextEdit(): void {
-    const { doc } = this
-
-    // The application may go on using a Y.Doc of its own.
-    if (this.#settings.options.doc !== undefined) {
-      return
-    }
-
-    const onUpdate = (
-      _update: unknown,
-      _origin: unknown,
-      _doc: unknown,
-      { local }: Y.Transaction,
-    ) => {
-      if (local) {
-        doc.off('update', onUpdate)
-
-        // The edit is not lost if the application has reopened the document with this Y.Doc.
-        if (documentsByDoc.get(doc) === this) {
-          reportUncaught(lostEditError(this.#resource.error))
+    if (hasUnsentEdits && !copy.store?.isPersistent) {
+      for (const other of getApplicationDocuments(this.#waypost)) {
+        if (other.local.copy.id === copy.id) {
+          other.takeLoss()
         }
       }
     }
-
-    doc.on('update', onUpdate)
   }
 }

@@ -29,6 +29,28 @@ export interface DocumentUrl {
   readonly room?: string | undefined
 }
 
+/** What the application has asked to open: a private document by its name or URL, or a room's. */
+export interface DocumentTarget {
+  readonly name?: string
+  readonly url?: DocumentUrl
+  readonly room?: string
+  readonly password?: string | undefined
+}
+
+export function parseTarget(caller: string, nameOrUrl: unknown): DocumentTarget {
+  if (typeof nameOrUrl !== 'string' || nameOrUrl === '') {
+    throw new TypeError(`${caller}: expected a name or a URL, as a non-empty string`)
+  }
+
+  const url = parseUrl(nameOrUrl)
+  if (url?.room !== undefined) {
+    const advice = `Use openDocument(waypost.room(${JSON.stringify(url.room)}))`
+    throw new TypeError(`${caller}: this is the URL of a room's document. ${advice}`)
+  }
+
+  return url === undefined ? { name: nameOrUrl } : { url }
+}
+
 /** Turns an id that we have encoded ourselves back into bytes. Use `parseUrl` for user input. */
 export function parseId(id: string): Uint8Array {
   return fromBase64url(id) ?? NO_BYTES

@@ -1,26 +1,23 @@
-// Builds the *handles* that `openDocument()` and `openPrivateDocument()` return. Each call gets its
-// own, and all handles on a document share one `ApplicationDocument`.
-//
-// The application can edit the Y.Doc at once, but calls that need the network wait for the
-// *engine*. That consists of `document`, which keeps the Y.Doc in sync, and `registry`, which
-// tracks all open documents. A handle's *lifetime* holds its listeners, and gives it its `state`,
-// `error`, `signal` and `on`.
+// Checks the arguments of `openDocument()` and `openPrivateDocument()`, and builds the handles that
+// they return. Each call gets its own, and all handles on a document share one `ApplicationDocument`.
+// A handle's *lifetime* holds its listeners, and gives it its `state`, `error`, `signal` and `on`.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
   type CallOptions,
+  checkOptions,
   type Handle,
+  loadCode,
   OpenHandle,
-  oncePer,
   type Room,
   shareResource,
   type Waypost,
   within,
 } from '../core/index.ts'
-import { delayClose, getOpenHandle, getOpenRoom } from '../core/internals.ts'
+import { delayClose, getOpenHandle, getOpenRoom, mergePresence } from '../core/internals.ts'
 import type {
-  DocumentMembers,
   DocumentOptions,
   PrivateDocument,
   PrivateDocumentEvents,
@@ -28,32 +25,28 @@ import type {
   RoomDocument,
   SharedDocument,
 } from './api.ts'
-import { ApplicationDocument } from './application-document.ts'
 import {
-  checkSettings,
+  ApplicationDocument,
   type DocumentSettings,
-  type DocumentTarget,
-  parseTarget,
-} from './arguments.ts'
-import { loadCalls } from './load.ts'
-import { PRESENCE_EVENTS } from './presence.ts'
-import type { SyncEngine } from './sync-engine.ts'
+  type Engine,
+  getApplicationDocuments,
+} from './application-document.ts'
+import { type DocumentTarget, formatUrl, parseId, parseTarget } from './document-url.ts'
+import type { MemberList } from './members/member-list.ts'
+import { PRESENCE_EVENTS } from './peers/presence.ts'
+import { Doc } from './yjs.ts'
 
 type Lifetime = OpenHandle<PrivateDocumentEvents>
 
-/** Runs the call named `what` as soon as there is an engine, and passes the options on to it. */
-type RunCall = <Options extends CallOptions, Result>(
-  what: string,
-  options: Options | undefined,
-  call: (engine: SyncEngine, options: Options | undefined) => Promise<Result>,
-) => Promise<Result>
+/** A log entry has 16 bits for the version. */
+const VERSION_MAX = 0xffff
 
+const OPTION_NAMES = ['doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
 const NO_PEERS = [] as const
 
 const documentsByHandle = new WeakMap<object, ApplicationDocument>()
 
-/** A client's private documents, with the key of each, so that a URL finds one that is open. */
-const getPrivateKeys = oncePer((_: Waypost) => new Map<ApplicationDocument, string>())
+const loadVersions = () => loadCode(() => import('./versions.ts'))
 
 /** Returns what is behind a handle that the application has passed to the function `caller`. */
 export function getApplicationDocument(handle: object, caller: string): ApplicationDocument {
@@ -70,10 +63,10 @@ export function createRoomDocument<Presence extends object>(
   options: DocumentOptions,
 ): RoomDocument<Presence> {
   const { waypost, name, password } = getOpenRoom(room, 'openDocument')
-  const settings = checkSettings('openDocument', options)
+  const settings = checkSettings('openDocument', options, OPTION_NAMES)
   const target = { room: name, password }
+  const { source, lifetime } = addHandle(waypost, target, target, settings)
 
-  const { source, lifetime } = addHandle(waypost, JSON.stringify(target), target, settings)
   const released = new AbortController()
   const handle = exposeHandle(source, lifetime, options, { room }, () => released.abort())
 
@@ -84,8 +77,7 @@ export function createRoomDocument<Presence extends object>(
       // An editor may still be attached, so the document keeps saving until it is closed.
       lifetime.setState('closed', error)
     } else {
-      const closing = lifetime.close(error).then(() => source.reportEarlyLoss())
-      delayClose(room, closing)
+      delayClose(room, lifetime.close(error))
     }
   })
 
@@ -98,20 +90,20 @@ export function createPrivateDocument(
   options: PrivateDocumentOptions,
 ): PrivateDocument {
   const target = parseTarget('openPrivateDocument', nameOrUrl)
-  const settings = checkSettings('openPrivateDocument', options, target.url)
+  const checked = checkSettings('openPrivateDocument', options, [...OPTION_NAMES, 'presence'])
 
-  const keys = getPrivateKeys(waypost)
+  // A URL names an existing document, which needs no initial content, and which may be open already.
+  const settings = target.url ? { ...checked, initial: undefined } : checked
   const id = target.url && toBase64url(target.url.id)
-  const sameDocument = [...keys].find(([open]) => id !== undefined && open.engine && open.id === id)
-  const key = sameDocument?.[1] ?? JSON.stringify(target)
+  const isSame = ({ engine, resource }: ApplicationDocument) =>
+    engine?.members && engine.replica.id === id && !resource.closed.aborted
+  const sharedTarget = [...getApplicationDocuments(waypost)].find(isSame)?.target ?? target
 
-  const { source, lifetime } = addHandle(waypost, key, target, settings)
-  if (!keys.has(source) && !lifetime.signal.aborted) {
-    keys.set(source, key)
-    lifetime.resource.closed.addEventListener('abort', () => keys.delete(source))
-  }
+  const { source, lifetime } = addHandle(waypost, sharedTarget, target, settings)
+  const { presence, local } = source
+  const { runAbortable } = createCallRunners(source, lifetime)
+  const membersOf = (engine: Engine) => engine.members as MemberList
 
-  const { presence } = source
   for (const event of PRESENCE_EVENTS) {
     const forward = (value: object) => lifetime.listeners.emit(event, value as never)
     lifetime.addCleanup(presence.events.add(event, forward))
@@ -123,7 +115,7 @@ export function createPrivateDocument(
 
   return exposeHandle(source, lifetime, options, {
     get url() {
-      return source.url
+      return local.copy.id && formatUrl({ id: parseId(local.copy.id) })
     },
     get peers() {
       return lifetime.signal.aborted ? NO_PEERS : presence.peers
@@ -134,17 +126,55 @@ export function createPrivateDocument(
     get presence() {
       return presence.ownPresence
     },
+
     updatePresence(changes: Parameters<PrivateDocument['updatePresence']>[0]) {
       lifetime.signal.throwIfAborted()
       presence.update(changes)
     },
-    members: createMemberCalls(source, createAbortableRunner(source, lifetime)),
+
+    members: {
+      list: () => source.engine?.members?.list() ?? [],
+      add: (who, role, limits) =>
+        runAbortable('add', limits, (engine, rest) => membersOf(engine).add(who, role, rest)),
+      invite: (role, limits) =>
+        runAbortable('invite', limits, (engine, rest) => membersOf(engine).invite(role, rest)),
+      remove: (who, limits) =>
+        runAbortable('remove', limits, (engine, rest) => membersOf(engine).remove(who, rest)),
+    } satisfies PrivateDocument['members'],
   })
 }
 
+function checkSettings(
+  caller: string,
+  options: PrivateDocumentOptions,
+  optionNames: readonly string[],
+): DocumentSettings {
+  checkOptions(caller, options, optionNames)
+  const { doc, initial, version = 0, listed = true } = options
+
+  if (doc !== undefined && !(doc instanceof Doc)) {
+    throw new TypeError(`${caller}: doc must be a Y.Doc. Is yjs installed twice?`)
+  }
+  if (initial !== undefined && typeof initial !== 'function') {
+    throw new TypeError(`${caller}: initial must be a function`)
+  }
+  if (!Number.isInteger(version) || version < 0 || version > VERSION_MAX) {
+    throw new RangeError(`${caller}: version must be a whole number from 0 to 65535`)
+  }
+  if (typeof listed !== 'boolean') {
+    throw new TypeError(`${caller}: listed must be a boolean`)
+  }
+  if (options.presence !== undefined) {
+    mergePresence({}, options.presence, DOCUMENT_PRESENCE_BYTES_MAX) // Throws if it is invalid.
+  }
+
+  return { doc, initial, schema: version, listed }
+}
+
+/** `sharedTarget` is the one with which the document was first opened, and `target` is this call's. */
 function addHandle(
   waypost: Waypost,
-  key: string,
+  sharedTarget: DocumentTarget,
   target: DocumentTarget,
   settings: DocumentSettings,
 ) {
@@ -152,11 +182,12 @@ function addHandle(
     waypost,
     {
       title: 'the document',
-      key: `documents ${key}`,
+      key: `documents ${JSON.stringify(sharedTarget)}`,
       events: target.room === undefined ? ['status', 'members', ...PRESENCE_EVENTS] : ['status'],
 
       // A later call fails if it passes other values for these options than the first.
-      settings: { version: settings.schema, doc: settings.options.doc },
+      settings: { version: settings.schema, doc: settings.doc },
+
       create: (created, predecessor) =>
         new ApplicationDocument(waypost, target, settings, created, predecessor),
     },
@@ -166,12 +197,12 @@ function addHandle(
   const lifetime = new OpenHandle(resource)
 
   if (isLaterCall && (settings.initial || target.url?.invitationSeed)) {
-    const applying = Promise.all([source.whenAdmitted, loadCalls()]).then(([engine, code]) =>
-      code.applyLaterCall(engine, target, settings),
+    const applying = source.whenAdmitted.then(({ documents, replica }) =>
+      documents.applyLaterCall(replica, target, settings),
     )
     applying.catch((error) => lifetime.close(error))
 
-    // A preview must not wait for the engine, which may need the network to start.
+    // A stored copy must not wait for the replica, which may need the network to start.
     lifetime.ownOpening = source.engine && applying
   }
 
@@ -186,8 +217,7 @@ function exposeHandle<Members extends object>(
   members: Members,
   onClose?: () => void,
 ) {
-  // After a failure has closed the document, an editor may be attached, so `saved` goes on
-  // changing.
+  // After a failure has closed the document, an editor may be attached, so `saved` still changes.
   const stopReportingStatus = source.events.add('status', () => {
     if (handle.state !== 'closed' || handle.error !== undefined) {
       lifetime.listeners.emit('status', handle)
@@ -219,59 +249,98 @@ function createCommonApi(
   source: ApplicationDocument,
   lifetime: Lifetime,
 ): Omit<SharedDocument, keyof Handle> {
-  const runAbortable = createAbortableRunner(source, lifetime)
+  const { local } = source
+  const { run, runAbortable } = createCallRunners(source, lifetime)
 
   return {
-    doc: source.doc,
+    doc: local.doc,
+
     get id() {
-      return source.id
+      return local.copy.id
     },
     get role() {
       return source.role
     },
     get saved() {
-      return source.saved
+      return local.ownWorkSaved
     },
+
     versionAt: (date, options) =>
-      runAbortable('versionAt', options, ({ document }, abortableOptions) =>
-        document.versionAt(date, abortableOptions),
+      runAbortable('versionAt', options, async ({ replica }, rest) =>
+        (await loadVersions()).downloadVersion(replica, date, rest),
       ),
+
     restore: (version, options) =>
-      runAbortable('restore', options, ({ document }, abortableOptions) =>
-        document.restore(version, abortableOptions),
+      runAbortable('restore', options, async ({ replica }, rest) =>
+        (await loadVersions()).restoreVersion(replica, version, rest),
       ),
+
     attach: (file, options) =>
-      runAbortable('attach', options, ({ document }, abortableOptions) =>
-        document.files.attach(file, abortableOptions),
+      runAbortable('attach', options, async ({ replica }, rest) =>
+        (await replica.loadFiles()).attach(file, rest),
       ),
+
     detach: (attachment, options) =>
-      runAbortable('detach', options, ({ document }, abortableOptions) =>
-        document.files.detach(attachment, abortableOptions),
+      runAbortable('detach', options, async ({ replica }, rest) =>
+        (await replica.loadFiles()).detach(attachment, rest),
       ),
-    ...createCallsThatSurviveClosing(createCallRunner(source, lifetime), lifetime),
+
+    // Closing does not abort the remaining calls. A pending `sync()` should still succeed while
+    // `close()` uploads the last edits, and the other two close the document themselves.
+
+    sync: (options) =>
+      run('sync', options, async ({ replica }) => {
+        lifetime.signal.throwIfAborted()
+        await replica.sync(options)
+      }),
+
+    delete: (options) =>
+      run('delete', options, async ({ members }) => {
+        lifetime.signal.throwIfAborted()
+        if (members === undefined) {
+          throw new WaypostError('not-allowed', "delete: a room's document has no admins", {
+            hint: 'It belongs to everyone who may enter the room, so only your server can delete it.',
+          })
+        }
+
+        await members.deleteDocument(options)
+      }),
+
+    discardUnsent: async () => {
+      // Unless files are waiting, this needs nothing but the device.
+      const engine = local.hasQueuedFiles ? await run('discardUnsent', {}, async (it) => it) : undefined
+      if (source.resource.closed.aborted) {
+        throw new WaypostError('closed', 'the document is closed')
+      }
+
+      await local.discard(async () => (await engine?.replica.loadFiles())?.discard())
+    },
   }
 }
 
-function createCallRunner(source: ApplicationDocument, lifetime: Lifetime): RunCall {
-  return async (what, options, call) => {
+/** Runs the call named `what` as soon as we are admitted, and passes the options on to it. */
+type RunCall = <Options extends CallOptions, Result>(
+  what: string,
+  options: Options | undefined,
+  call: (engine: Engine, options: Options | undefined) => Promise<Result>,
+) => Promise<Result>
+
+function createCallRunners(source: ApplicationDocument, lifetime: Lifetime) {
+  const run: RunCall = async (what, options, call) => {
     if (source.engine !== undefined) {
       return call(source.engine, options)
     }
 
-    // The wait for the engine and the call itself each get the full `timeoutMs`.
+    // The wait for admission and the call itself each get the full `timeoutMs`.
     const { timeoutMs, signal } = options ?? {}
+    const limits = { timeoutMs, signal, closed: lifetime.signal }
     lifetime.resource.client?.start()
 
-    const limits = { timeoutMs, signal, closed: lifetime.signal }
     return call(await within(what, limits, () => source.whenAdmitted), options)
   }
-}
 
-/** Most calls are also aborted when the document is closed. `guard` adds that to their `signal`. */
-function createAbortableRunner(source: ApplicationDocument, lifetime: Lifetime): RunCall {
-  const run = createCallRunner(source, lifetime)
-
-  return async (what, options, call) => {
+  /** Most calls are also aborted when the handle closes. */
+  const runAbortable: RunCall = async (what, options, call) => {
     try {
       return await lifetime.guard(what, options, (abortable) => run(what, abortable, call))
     } catch (error) {
@@ -280,48 +349,6 @@ function createAbortableRunner(source: ApplicationDocument, lifetime: Lifetime):
       throw hasFoundClosed ? lifetime.signal.reason : error
     }
   }
-}
 
-function createMemberCalls(source: ApplicationDocument, runAbortable: RunCall): DocumentMembers {
-  return {
-    list: () => source.engine?.document.members.list() ?? [],
-    add: (who, role, options) =>
-      runAbortable('add', options, ({ document }, abortableOptions) =>
-        document.members.add(who, role, abortableOptions),
-      ),
-    invite: (role, options) =>
-      runAbortable('invite', options, ({ document }, abortableOptions) =>
-        document.members.invite(role, abortableOptions),
-      ),
-    remove: (who, options) =>
-      runAbortable('remove', options, ({ document }, abortableOptions) =>
-        document.members.remove(who, abortableOptions),
-      ),
-  }
-}
-
-/**
- * Closing does not abort these calls. A pending `sync()` should still succeed while
- * `close()` uploads the last edits, and `delete()` and `discardUnsent()` close the document
- * themselves.
- */
-function createCallsThatSurviveClosing(
-  run: RunCall,
-  lifetime: Lifetime,
-): Pick<SharedDocument, 'sync' | 'delete' | 'discardUnsent'> {
-  return {
-    sync: (options) =>
-      run('sync', options, async ({ document }) => {
-        lifetime.signal.throwIfAborted()
-        await document.sync(options)
-      }),
-    delete: (options) =>
-      run('delete', options, async ({ document, registry }) => {
-        lifetime.signal.throwIfAborted()
-        await document.delete(options)
-        await registry.erasures.finished()
-      }),
-    discardUnsent: () =>
-      run('discardUnsent', {}, ({ document, registry }) => registry.discardUnsent(document)),
-  }
+  return { run, runAbortable }
 }

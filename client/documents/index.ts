@@ -1,12 +1,10 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 //
 // A page should show its stored documents before the client has started. This file's static imports
-// are enough for that, and the rest (calls.ts) loads on demand. `waitWithin` counts the wait for
-// that code and for the client against a call's timeout, and returns the options with the time
-// left.
+// are enough for that, and the rest loads on demand. README.md describes the parts.
 
-import type { CallOptions, DeclaredPresence, Room, Waypost } from '../core/index.ts'
-import { getClientHandle } from '../core/internals.ts'
+import { type CallOptions, type DeclaredPresence, loadCode, nowMs, type Room, type Waypost, whenReady, within } from '../core/index.ts'
+import { getClientHandle, withDownloadTimeout } from '../core/internals.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -16,8 +14,8 @@ import type {
   PrivateDocumentOptions,
   RoomDocument,
 } from './api.ts'
-import { createPrivateDocument, createRoomDocument } from './document-api.ts'
-import { loadCalls, preloadCalls, waitUntilReady, waitWithin } from './load.ts'
+import { loadEngine } from './application-document.ts'
+import { createPrivateDocument, createRoomDocument } from './handles.ts'
 
 export type {
   DocumentEvents,
@@ -41,13 +39,20 @@ export type {
   SharedDocument,
   SharedFields,
 } from './api.ts'
-export { getAwareness } from './awareness.ts'
-export { fields } from './fields.ts'
-export { hostMap } from './host-map.ts'
+export { getAwareness } from './peers/awareness.ts'
+export { fields } from './views/fields.ts'
+export { hostMap } from './views/host-map.ts'
 
+/** Time for a page to show its stored documents, with which the download would compete. */
+const PRELOAD_DELAY_MS = 500
+
+// The site may be unreachable by the time of the application's first call. After a failure, that
+// call tries again, and reports the error.
 if (typeof location !== 'undefined') {
-  preloadCalls()
+  setTimeout(() => loadEngine().catch(() => {}), PRELOAD_DELAY_MS)
 }
+
+const loadList = () => withDownloadTimeout(loadCode(() => import('./list/document-list.ts')))
 
 /**
  * Opens a room's document, and returns it at once. It belongs to everyone who may enter the room,
@@ -110,13 +115,8 @@ export async function listDocuments(
   waypost: Waypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  const { result: calls, remaining } = await waitWithin(
-    'listDocuments',
-    waypost,
-    options,
-    loadCalls,
-  )
-  return calls.listDocuments(waypost, remaining)
+  const [list, remaining] = await prepareListCall('listDocuments', waypost, options)
+  return list.listDocuments(waypost, remaining)
 }
 
 /**
@@ -138,8 +138,8 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   }
 
   const stopped = new AbortController()
-  Promise.all([loadCalls(), waitUntilReady(waypost, 'watchDocuments', stopped.signal)])
-    .then(([calls]) => calls.watchDocuments(waypost, listener, stopped.signal))
+  prepareListCall('watchDocuments', waypost, { timeoutMs: Infinity, signal: stopped.signal })
+    .then(([list]) => list.watchDocuments(waypost, listener, stopped.signal))
     .catch((error) => {
       if (!stopped.signal.aborted) {
         listener([], error)
@@ -164,13 +164,8 @@ export async function dismissDocument(
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, remaining } = await waitWithin(
-    'dismissDocument',
-    waypost,
-    options,
-    loadCalls,
-  )
-  return calls.dismissDocument(waypost, url, remaining)
+  const [list, remaining] = await prepareListCall('dismissDocument', waypost, options)
+  return list.dismissDocument(waypost, url, remaining)
 }
 
 /**
@@ -188,11 +183,29 @@ export async function undeleteDocument(
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, remaining } = await waitWithin(
-    'undeleteDocument',
-    waypost,
-    options,
-    loadCalls,
-  )
-  return calls.undeleteDocument(waypost, nameOrUrl, remaining)
+  const [list, remaining] = await prepareListCall('undeleteDocument', waypost, options)
+  return list.undeleteDocument(waypost, nameOrUrl, remaining)
+}
+
+/**
+ * Loads the code for the list, and waits for the client, within the call's limits. It returns the
+ * call's options with the time that this took deducted from `timeoutMs`.
+ */
+async function prepareListCall<Options extends CallOptions>(
+  what: string,
+  waypost: Waypost,
+  options: Options,
+) {
+  const { timeoutMs, signal } = options ?? {}
+  const startedAtMs = nowMs()
+
+  const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: new AbortController().signal }
+  const [list] = await Promise.all([within(what, limits, loadList), whenReady(waypost, what, options)])
+
+  // The call itself refuses a timeout that is not valid.
+  const spentMs = Math.floor(nowMs() - startedAtMs)
+  const hasTimeout = typeof timeoutMs === 'number' && timeoutMs > 0
+  const remaining = hasTimeout ? { ...options, timeoutMs: Math.max(1, timeoutMs - spentMs) } : options
+
+  return [list, remaining] as const
 }

@@ -1,7 +1,7 @@
 // What a mail history needs from its document beyond the public API.
 
 import type { PrivateDocument } from './api.ts'
-import { getApplicationDocument } from './document-api.ts'
+import { getApplicationDocument } from './handles.ts'
 
 /**
  * Resolves once the client is ready, `id` is set, and `doc` has everything that this device has
@@ -20,15 +20,15 @@ export async function whenLoaded(document: PrivateDocument): Promise<void> {
  * Call it only after `whenLoaded` has resolved.
  */
 export async function whenStored(document: PrivateDocument): Promise<void> {
-  const engine = await getApplicationDocument(document, 'whenStored').whenAdmitted
+  const { replica } = await getApplicationDocument(document, 'whenStored').whenAdmitted
   const { promise, resolve } = Promise.withResolvers<void>()
   const check = () => {
-    if (engine.document.saved !== 'memory' || document.signal.aborted) {
+    if (replica.local.saved !== 'memory' || document.signal.aborted) {
       resolve()
     }
   }
 
-  const stop = engine.document.on('status', check)
+  const stop = replica.events.add('status', check)
   document.signal.addEventListener('abort', check)
   check()
   await promise

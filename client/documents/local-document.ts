@@ -7,6 +7,7 @@
 // receives edits, but nothing in it is ever stored or sent again.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { problemError } from '../../protocol/documents/problems.ts'
 import type { ContentView, Place } from '../../protocol/documents/sync-types.ts'
@@ -90,9 +91,12 @@ export class LocalDocument implements ContentView {
    * Shows the stored content, and saves the edits so far. With `isBookkeeping`, `signOut()` does
    * not wait for this document's edits.
    */
-  load(store: DocumentStore, content: StoredContent, { isBookkeeping = false } = {}): void {
+  load(store: DocumentStore, content: StoredContent, isBookkeeping = false): void {
     if (this.hasDiverged) {
       throw problemError('discarded')
+    }
+    if (this.#isClosed) {
+      throw new WaypostError('closed', 'this document is closed')
     }
 
     const tabId = toBase64url(crypto.getRandomValues(new Uint8Array(TAB_ID_BYTES)))
@@ -226,7 +230,7 @@ export class LocalDocument implements ContentView {
     const { store, id } = this.copy
 
     return this.#giveUpEdits(async () => {
-      if (store !== undefined) {
+      if (store !== undefined && id !== undefined) {
         const stored = await store.storage.list(`${FOLDERS.pending}${id}/`)
         await store.storage.commit(new Map(stored.map(([key]) => [key, undefined])))
         await discardFiles?.()

@@ -1,339 +1,423 @@
-// Tracks a client's open documents. There is one `OpenDocuments` for each client.
-//
-// A document is opened in up to three steps:
-//
-// 1. `load` reads it from storage into a *replica*, which holds its Y.Doc and does the syncing.
-// 2. `start` begins syncing with the edge. It wraps the replica in a `SyncedDocument`, which adds
-//    a status, events and calls. Closing that closes the replica.
-// 3. `syncWithPeers` also syncs it with other tabs and peers.
-//
-// The *background sync* briefly opens documents that the application has not, and skips step 3.
+// Opens the replicas of a client's documents, and keeps track of them. This file and its imports are
+// what a room's document loads once its client has started. Whatever else is needed loads on demand:
+// the list of members, the catalogue with the background sync, the queue of files, and versions.
 
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
+import type { BackgroundInput } from '../../protocol/documents/background-sync.ts'
+import { DOCUMENT_KEEP_ALIVE_MS } from '../../protocol/documents/limits.ts'
+import type { DocumentProblem } from '../../protocol/documents/problems.ts'
 import {
   type CallOptions,
+  documentIdInKey,
   type EdgeAccess,
-  type Endpoint,
   type FeatureHost,
+  getFeatureHost,
+  loadCode,
   oncePer,
+  QUEUED_FILES_FOLDER,
+  type Waypost,
   wallClockMs,
 } from '../core/index.ts'
-import { getEdges } from '../core/internals.ts'
-import type { DocumentAccess } from './access-types.ts'
-import { CatalogueNotes } from './catalogue-notes.ts'
-import { openDiscardChannel } from './divergence.ts'
-import { Erasures } from './erasures.ts'
-import { canOpenOffline, waitForAdmission } from './first-admission.ts'
-import { forwardPeerEvents } from './peer-events.ts'
-import { PeerLinks } from './peer-links.ts'
-import { Replica } from './replica.ts'
-import type { ReplicaOptions } from './replica-options.ts'
-import { createReplicaPorts } from './replica-ports.ts'
-import { FOLDERS } from './storage-keys.ts'
-import { listDeletions } from './stored-documents.ts'
-import type { SocketListener } from './sync-types.ts'
-import { SyncedDocument } from './synced-document.ts'
-import { UnsavedEdits } from './unsaved-edits.ts'
+import { type Changes, extendCore, getEdges, isServer } from '../core/internals.ts'
+import { type DocumentAccess, type FoundDocument, findAccess, getDocumentEdge } from './access.ts'
+import type { DocumentSettings } from './application-document.ts'
+import type { DocumentTarget } from './document-url.ts'
+import { CatalogueNotes } from './list/notes.ts'
+import { LocalDocument } from './local-document.ts'
+import { Membership } from './members/membership.ts'
+import { PeerSync } from './peers/peer-sync.ts'
+import type { DocumentPresence } from './peers/presence.ts'
+import { Replica, type ReplicaOptions } from './replica.ts'
+import { deleteUnusedLogs, tryToErase } from './storage/erasures.ts'
+import { FOLDERS, toShortcutKey } from './storage/keys.ts'
+import { type DocumentStore, readStoredContent } from './storage/stored-copy.ts'
+import { applyAsEdit, buildUpdate, type Doc, hasContent, onNextEdit } from './yjs.ts'
 
-/** What we keep about each open document. */
-interface Entry {
-  readonly id: string
-  readonly replica: Replica
-  /** Set by `syncWithPeers`, unless this client does not have the document's key. */
-  links?: PeerLinks | undefined
-}
+/** After these, the edge does not let this client read the document. */
+const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused']
+
+export const getOpenDocuments = oncePer(
+  (waypost: Waypost) => new OpenDocuments(getFeatureHost(waypost, 'documents')),
+)
 
 export class OpenDocuments {
   readonly host: FeatureHost
-  /** Collects changes to the user's list of documents. */
   readonly notes: CatalogueNotes
-  readonly erasures: Erasures
-  readonly unsavedEdits = new UnsavedEdits()
-  readonly #entries = new Map<SyncedDocument, Entry>()
-  /** The peers that the client is linked to. `forwardPeerEvents` keeps the set up to date. */
-  readonly #linkedPeers: ReadonlySet<Endpoint>
-  #onClosedWithUnsentEdits: (() => void) | undefined
 
-  static readonly of = oncePer((host: FeatureHost): OpenDocuments => new OpenDocuments(host))
+  /** The replicas that have been started, and have not closed yet. */
+  readonly replicas = new Set<Replica>()
 
-  private constructor(host: FeatureHost) {
+  /** Resolves when the erasures of deleted documents that have begun so far are over. */
+  erasing: Promise<unknown> = Promise.resolve()
+
+  #usesBackgroundSync = false
+
+  constructor(host: FeatureHost) {
     this.host = host
     this.notes = new CatalogueNotes(host)
-    this.erasures = new Erasures(host, this.notes)
-    this.#linkedPeers = forwardPeerEvents(host, () => this.#entries.values())
-    host.onClose(() => this.#closeAll())
-    host.waypost.on('access', () => this.#retryRefusedWork())
 
-    // Flush when the page is hidden, because it may never run again.
+    host.onClose(async () => {
+      await Promise.all([...this.replicas].map((replica) => replica.close()))
+      await this.erasing
+    })
+
+    host.waypost.on('access', () => {
+      for (const replica of this.replicas) {
+        replica.dispatch({ kind: 'accessGained' })
+        replica.files?.retryRefused()
+      }
+    })
+
+    // A hidden page may never run again.
     const page = globalThis.document
-    const flush = () => {
-      if (page.hidden) {
-        void this.sendNow()
-      }
-    }
-    page?.addEventListener('visibilitychange', flush, { signal: host.signal })
+    page?.addEventListener('visibilitychange', () => page.hidden && this.#flush(), {
+      signal: host.signal,
+    })
+
+    // Signing out sends what it can, and then checks the storage for unsent edits.
+    extendCore(host, {
+      flush: async () => {
+        this.#flush()
+        if (this.#usesBackgroundSync || (await this.findStrandedWork()).size > 0) {
+          await (await this.#loadBackgroundSync()).runRound({ isRefresh: false })
+        }
+      },
+    })
   }
 
-  /**
-   * A document's log lives on one edge, so documents always use the first edge, even when rooms
-   * fail over.
-   */
   get edge(): EdgeAccess {
-    return getEdges(this.host).configured[0] as EdgeAccess
+    return getDocumentEdge(this.host)
   }
 
-  // ---- opening ----------------------------------------------------------------------------------
-
-  /**
-   * Loads a replica from storage without connecting it. `intercept` can wrap the listener of its
-   * socket. The user's list uses that to hear of documents that others have shared.
-   */
-  load(
-    access: DocumentAccess,
-    options: ReplicaOptions,
-    intercept = (listener: SocketListener) => listener,
-  ): Promise<Replica> {
-    return Replica.open(createReplicaPorts(this, access, intercept), access, options)
-  }
-
-  /**
-   * Starts a replica for background work, and waits for the edge if this device does not know yet
-   * that we are a member. If it rejects, it has closed the replica.
-   */
-  async connect(
-    access: DocumentAccess,
-    replica: Replica,
-    limits?: CallOptions,
-  ): Promise<SyncedDocument> {
-    const document = await this.start(access, replica)
-
-    try {
-      this.host.signal.throwIfAborted()
-      limits?.signal?.throwIfAborted()
-
-      if (!canOpenOffline(replica.membership)) {
-        await waitForAdmission(document, access, limits)
-      }
-    } catch (error) {
-      await document.close()
-      throw error
+  #flush(): void {
+    for (const replica of this.replicas) {
+      replica.dispatch({ kind: 'flush' })
     }
-
-    return document
-  }
-
-  /** Connects a replica to the edge. If it rejects, it has closed the replica. */
-  async start(
-    access: DocumentAccess,
-    replica: Replica,
-    onClosed?: () => void,
-  ): Promise<SyncedDocument> {
-    const entry: Entry = { id: toBase64url(access.id), replica }
-    const discardChannel = this.#openDiscardChannel(entry.id)
-    discardChannel?.addEventListener('message', () => void replica.discard())
-
-    const document = new SyncedDocument(this.host, replica, () => {
-      entry.links?.close()
-      discardChannel?.close()
-      this.#handleClosed(document)
-      onClosed?.()
-    })
-
-    this.#entries.set(document, entry)
-
-    if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
-      // A temporary identity's storage lives in memory, so edits that were unsent when the document
-      // last closed counted as lost. We have just loaded them again, so they can still be sent.
-      this.unsavedEdits.forget(document.id)
-    }
-
-    this.#followChanges(access, document, entry)
-
-    try {
-      if (this.host.self.isPersistent && !replica.storedCopy.isServerCopy) {
-        await document.files.start()
-      }
-
-      replica.storedCopy.saveRole(document.role)
-      replica.logSync.connect()
-    } catch (error) {
-      await document.close()
-      throw error
-    }
-
-    return document
-  }
-
-  /** Starts syncing an open document with other tabs and with peers. */
-  async syncWithPeers(document: SyncedDocument): Promise<void> {
-    const entry = this.#entries.get(document)
-    if (entry === undefined) {
-      return
-    }
-
-    entry.links = await PeerLinks.open(this.host, entry.replica)
-
-    const hasClosedMeanwhile = !this.#entries.has(document)
-    if (hasClosedMeanwhile) {
-      return entry.links?.close()
-    }
-
-    const isConnected = true
-    for (const endpoint of this.#linkedPeers) {
-      entry.links?.updatePeer(endpoint, isConnected)
-    }
-
-    entry.links?.joinRoomIfShared()
-  }
-
-  /** The user has gained access, so edits and files that were refused need not wait any longer. */
-  #retryRefusedWork(): void {
-    for (const [document, { replica }] of this.#entries) {
-      replica.logSync.reconnectIfReadOnly()
-      document.files.retryRefused()
-    }
-  }
-
-  /** Records on this device what the replica learns from the edge, and reports its status. */
-  #followChanges(access: DocumentAccess, document: SyncedDocument, entry: Entry): void {
-    const { storedCopy } = entry.replica
-    let hasHandledLossOfAccess = false
-    let wasSynced = false
-
-    entry.replica.setChangeListener(() => {
-      // The background sync chooses documents by the date on which they last synced.
-      if (document.synced && !wasSynced) {
-        storedCopy.markSynced(wallClockMs())
-      }
-
-      wasSynced = document.synced
-      storedCopy.saveRole(document.role)
-
-      if (!hasHandledLossOfAccess) {
-        hasHandledLossOfAccess = this.#tryToHandleLossOfAccess(access, document, entry.replica)
-      }
-
-      entry.links?.joinRoomIfShared()
-      document.reportChanges()
-    })
-  }
-
-  /**
-   * Reacts if the document has been deleted, or if we have been removed from it. Returns false if
-   * neither has happened, or if the copy of a deleted document cannot be erased yet.
-   */
-  #tryToHandleLossOfAccess(
-    access: DocumentAccess,
-    document: SyncedDocument,
-    { storedCopy, logSync }: Replica,
-  ): boolean {
-    if (logSync.problem === 'deleted') {
-      // A copy may be kept for the sake of its unsent edits, unless the application has deleted the
-      // document itself or has discarded those edits. Discarding them freezes the copy.
-      const isRequested = document.isDeleting || storedCopy.isFrozen
-      const hasFiles = !document.files.isEmpty
-      return this.erasures.tryToStart(access, storedCopy, { isRequested, hasFiles })
-    }
-
-    if (logSync.problem === 'removed') {
-      this.notes.addRemoval(access)
-      return true
-    }
-
-    return false
-  }
-
-  // ---- the open documents -----------------------------------------------------------------------
-
-  /**
-   * A document that has stopped syncing by itself keeps saving its Y.Doc's edits until it is
-   * closed. If the application passes that Y.Doc to `openDocument()` again, this closes the old
-   * document.
-   */
-  async releaseDoc(doc: unknown): Promise<void> {
-    for (const document of this.#entries.keys()) {
-      if (document.doc === doc && document.hasStoppedSyncing) {
-        await document.close()
-      }
-    }
-  }
-
-  /** Appends the pending edits of all open documents without the usual delay. */
-  sendNow(): Promise<unknown> {
-    return Promise.all(
-      [...this.#entries.values()].map(({ replica }) => replica.logSync.sendDue({ isUrgent: true })),
-    )
   }
 
   isOpen(id: string): boolean {
-    return [...this.#entries.values()].some((entry) => entry.id === id)
+    return [...this.replicas].some((replica) => replica.id === id)
   }
 
-  /** True if an open document is responsible for the pending update with this storage key. */
-  isSending(key: string): boolean {
-    return [...this.#entries.values()].some(({ replica }) => replica.storedCopy.pending.has(key))
-  }
+  // ---- loading and starting ---------------------------------------------------------------------
 
-  /** True if this document is open, and knows that it has files to upload. */
-  isUploadingFiles(id: string): boolean {
-    return [...this.#entries.keys()].some((open) => open.id === id && !open.files.isEmpty)
-  }
+  /** Loads a document from this device, without connecting it. The caller must close it. */
+  async load(access: DocumentAccess, options: ReplicaOptions = {}, local = new LocalDocument()) {
+    const id = toBase64url(access.id)
+    const store = this.#createStore(id)
+    const { copy } = local
 
-  // ---- closing ----------------------------------------------------------------------------------
+    const members = new Membership(this.host.suite, access, (key, value) => copy.save(key, value))
 
-  /** Sets the one listener that is called when a document leaves edits on the device to be sent. */
-  setUnsentEditsListener(listener: () => void): void {
-    this.#onClosedWithUnsentEdits = listener
-  }
+    // A page may have loaded the copy before its client started.
+    const isLoaded = copy.store !== undefined
+    copy.store = store
 
-  async #closeAll(): Promise<void> {
-    await Promise.all([...this.#entries.keys()].map((document) => document.close()))
-    await this.erasures.finished()
+    const [content] = await Promise.all([
+      isLoaded ? undefined : readStoredContent(store, id),
+      members.load(store.storage, access.creation),
+    ])
 
-    this.unsavedEdits.reportAtClientClose(this.host.error)
-  }
-
-  #handleClosed(document: SyncedDocument): void {
-    this.#entries.delete(document)
-
-    const { lossError } = document
-    if (lossError !== undefined) {
-      this.unsavedEdits.record(document.id, lossError)
-      return
+    // The catalogue only lists other documents, so its edits are not worth delaying a sign-out.
+    local.role = members.role
+    if (content !== undefined) {
+      local.load(store, content, access.isCatalogue)
     }
 
-    // If the background sync has opened the document, it schedules its own retry.
-    const hasEditsForEdge = document.saved !== 'edge'
-    if (document.wasOpenedByApplication && hasEditsForEdge) {
-      this.#onClosedWithUnsentEdits?.()
+    return new Replica(this, access, local, members, options)
+  }
+
+  #createStore(id: string): DocumentStore {
+    const { host, notes } = this
+    const { storage, self } = host
+
+    // If the disk may be full, we delete what can be downloaded again, and try once more.
+    const commit = (changes: Changes) =>
+      notes.commitWithNotes(changes).catch(async (error: Error) => {
+        const isInUse = (otherId: string) => otherId === id || this.isOpen(otherId)
+        if (!mayBeFull(error) || !(await deleteUnusedLogs(storage, isInUse))) {
+          throw error
+        }
+
+        await notes.commitWithNotes(changes)
+      })
+
+    return {
+      identityId: self.id,
+      network: self.network,
+      isPersistent: self.isPersistent,
+      storage,
+      files: getFeatureHost(host.waypost, 'attachments').storage,
+      isEvicted: () => host.error?.reason === 'storage-evicted',
+      commit,
     }
   }
 
-  // ---- discarding -------------------------------------------------------------------------------
+  /** Connects a replica to the edge, and records on this device if we lose access to it. */
+  start(replica: Replica): void {
+    const { access } = replica
+    this.replicas.add(replica)
+    replica.signal.addEventListener('abort', () => this.replicas.delete(replica))
 
-  /** Drops a document's unsent edits and files, in all tabs. */
-  async discardUnsent(document: SyncedDocument): Promise<void> {
-    const entry = this.#entries.get(document)
-    if (entry === undefined) {
-      throw new WaypostError('closed', 'the document is closed')
-    }
+    const stopWatching = replica.events.add('status', () => {
+      const { syncProblem } = replica.status
+      const erasure = syncProblem === 'deleted' ? tryToErase(replica) : undefined
 
-    await entry.replica.discard(async () => {
-      await this.host.storage.commit(
-        await listDeletions(this.host.storage, entry.id, [FOLDERS.pending]),
-      )
-      await document.files.discard()
-
-      const discardChannel = this.#openDiscardChannel(entry.id)
-      discardChannel?.postMessage('')
-      discardChannel?.close()
+      // If erasing fails, the background sync tries again.
+      if (erasure !== undefined) {
+        stopWatching()
+        this.erasing = Promise.all([this.erasing, erasure])
+          .then(() => this.notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() }))
+          .catch(this.host.report.failure('erasing a deleted document'))
+      } else if (syncProblem === 'removed') {
+        stopWatching()
+        this.notes.addRemoval(access)
+      }
     })
+
+    replica.connect()
   }
 
-  /** On this channel, a tab tells the others that it has discarded the unsent edits. */
-  #openDiscardChannel(id: string): BroadcastChannel | undefined {
-    const { self } = this.host
-    return self.isPersistent ? openDiscardChannel(self.network, self.id, id) : undefined
+  /** Starts a replica for background work, and waits until we know that we are a member. */
+  async connect(replica: Replica, limits?: CallOptions): Promise<void> {
+    this.host.signal.throwIfAborted()
+    limits?.signal?.throwIfAborted()
+
+    this.start(replica)
+    await waitForAdmission(replica, limits)
   }
+
+  // ---- the application's documents --------------------------------------------------------------
+
+  async find(target: DocumentTarget): Promise<FoundDocument> {
+    const { host } = this
+    getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
+
+    // This device may still be erasing its copy of a deleted document, which could be this one.
+    await this.erasing
+    const found = await findAccess(host, target)
+
+    if (host.self.isPersistent && !isServer()) {
+      this.#saveShortcut(target, found).catch(host.report.failure("storing a document's shortcut"))
+    }
+
+    return found
+  }
+
+  async #saveShortcut(target: DocumentTarget, { access, origin }: FoundDocument): Promise<void> {
+    const { storage, suite, self } = this.host
+    const key = await toShortcutKey(suite.hash, self.id, target, origin.seed)
+    const id = toBase64url(access.id)
+
+    if (new TextDecoder().decode(await storage.get(key)) !== id) {
+      await storage.commit(new Map([[key, utf8(id)]]))
+    }
+  }
+
+  /**
+   * Starts the replica of a document that the application has opened. `admit` resolves once we know
+   * that we are a member, and rejects if the edge says otherwise.
+   */
+  async open(
+    { access, origin, wasDeleted }: FoundDocument,
+    { schema, initial, listed }: DocumentSettings,
+    local: LocalDocument,
+    presence: DocumentPresence,
+  ): Promise<{ replica: Replica; admit(signal: AbortSignal): Promise<void> }> {
+    const { host } = this
+    const initialUpdate = initial && !wasDeleted && (await this.buildInitialUpdate(initial))
+    const replica = await this.load(access, { schema, presence }, local)
+
+    const isNewHere = !local.hadContent && local.copy.rows.length === 0
+    if (initialUpdate && isNewHere && local.role !== 'read') {
+      applyAsEdit(local.doc, initialUpdate)
+    }
+
+    // This makes us visible to the others.
+    const { id, connectionId, userId } = host.waypost
+    presence.identify({ id, connectionId, userId })
+
+    // The catalogue is told once we know our role, and again at the end, when the size is known.
+    const opening = { schema, openedAtMs: Date.now(), isUnlisted: !listed, ...origin }
+    const noteOpening = () => {
+      if (local.role !== undefined && !ACCESS_PROBLEMS.includes(replica.status.syncProblem)) {
+        const bytes = local.copy.rows.reduce((sum, { update }) => sum + update.length, 0)
+        const fate = { isRemoved: false, isDeleted: false, isUnopened: false }
+        this.notes.add(access, { ...opening, ...fate, bytes })
+      }
+    }
+
+    this.start(replica)
+    noteOpening()
+
+    replica.signal.addEventListener('abort', () => {
+      noteOpening()
+      if (local.saved !== 'edge' && !local.hasEditsAtRisk) {
+        this.syncInBackground({ kind: 'closedWithUnsentEdits' })
+      }
+    })
+
+    const admit = async (signal: AbortSignal) => {
+      signal.throwIfAborted()
+      if (await waitForAdmission(replica, { signal, timeoutMs: Infinity })) {
+        noteOpening()
+      }
+
+      await PeerSync.start(replica)
+      if (host.self.isPersistent) {
+        this.#prepareForOutages(replica).catch(host.report.failure('preparing for outages'))
+      }
+    }
+
+    return { replica, admit }
+  }
+
+  /**
+   * Builds the initial content with a Yjs client id derived from the content's hash. All devices
+   * then produce the same update, so the content is not duplicated.
+   */
+  async buildInitialUpdate(initial: (doc: Doc) => void): Promise<Uint8Array> {
+    const digest = await this.host.suite.hash.sha256(buildUpdate(initial, 0))
+    return buildUpdate(initial, new DataView(digest.buffer, digest.byteOffset).getUint32(0))
+  }
+
+  /** Applies a later call's invitation, which may grant a higher role, and its initial content. */
+  async applyLaterCall(replica: Replica, target: DocumentTarget, { initial }: DocumentSettings) {
+    if (target.url?.invitationSeed !== undefined) {
+      const { invitation } = (await findAccess(this.host, target)).access
+      await replica.runAlone(async () => Object.assign(replica.members, { invitation }))
+    }
+
+    if (initial !== undefined && !hasContent(replica.doc) && replica.status.role !== 'read') {
+      applyAsEdit(replica.doc, await this.buildInitialUpdate(initial))
+    }
+  }
+
+  async #prepareForOutages(replica: Replica): Promise<void> {
+    // Browsers may otherwise evict a site's data, as Safari does after seven days. They are free to
+    // decline anyway.
+    onNextEdit(replica.doc, () => void globalThis.navigator?.storage?.persist?.().catch(() => {}))
+
+    // `attach()` works offline, when it would be too late to download its code.
+    if (replica.members.room === undefined) {
+      this.syncInBackground({ kind: 'used' })
+      await replica.loadFiles()
+    } else if (await this.#hasBackgroundWork()) {
+      this.syncInBackground({ kind: 'used' })
+    }
+  }
+
+  // ---- closed documents -------------------------------------------------------------------------
+
+  /** Starts the background sync of a persistent identity if necessary, and passes the input on. */
+  syncInBackground(input: BackgroundInput): void {
+    const { host } = this
+
+    if (host.self.isPersistent && !host.signal.aborted) {
+      this.#usesBackgroundSync = true
+      this.#loadBackgroundSync()
+        .then((background) => background.dispatch(input))
+        .catch(host.report.failure('syncing in the background'))
+    }
+  }
+
+  readonly #loadBackgroundSync = lazy(async () => {
+    const options = { retryWhile: () => !this.host.signal.aborted }
+    const code = await loadCode(() => import('./list/background-sync.ts'), options)
+
+    return new code.BackgroundSync(this)
+  })
+
+  /** True if a closed document has unsent work, or is due to be renewed at the edge. */
+  async #hasBackgroundWork(): Promise<boolean> {
+    const isDue = ([id, checkedAtMs]: [string, number]) =>
+      !this.isOpen(id) && wallClockMs() >= checkedAtMs + DOCUMENT_KEEP_ALIVE_MS
+
+    return (await this.findStrandedWork()).size > 0 || [...(await this.listCheckDates())].some(isDue)
+  }
+
+  /** Resolves to when the edge last answered this device about each document, by its id. */
+  async listCheckDates(): Promise<Map<string, number>> {
+    const entries = await this.host.storage.list(FOLDERS.checked)
+    return new Map(entries.map(([key, date]) => [documentIdInKey(key), decodeCbor(date)[0] as number]))
+  }
+
+  /**
+   * Resolves to the ids of the documents with stored edits or files that this client is not sending.
+   * Even an open document can have some, if another tab made them while this one was frozen.
+   */
+  async findStrandedWork(): Promise<Set<string>> {
+    const { storage, waypost } = this.host
+    const edits = await storage.list(FOLDERS.pending)
+    const files = await getFeatureHost(waypost, 'attachments').storage.list(QUEUED_FILES_FOLDER)
+
+    const locals = [...this.replicas].map(({ local }) => local)
+    const sentKeys = new Set(locals.flatMap(({ copy }) => [...copy.pending].map(({ key }) => key)))
+    const uploadingIds = locals.filter((local) => local.hasQueuedFiles).map(({ copy }) => copy.id)
+
+    const stranded = [
+      ...edits.filter(([key]) => !sentKeys.has(key)),
+      ...files.filter(([key]) => !uploadingIds.includes(documentIdInKey(key))),
+    ]
+
+    return new Set(stranded.map(([key]) => documentIdInKey(key)))
+  }
+}
+
+/**
+ * Waits for the edge to admit a client that is new to the document, and rejects if it does not.
+ * Resolves to false at once if the stored roster includes us.
+ */
+async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise<boolean> {
+  const { invitation, wantsUndelete } = replica.access
+  const { group, roster, slot } = replica.members
+
+  // A group's key changes from time to time, so an unlisted one does not mean that we lack access.
+  if (group === undefined ? slot !== undefined : roster.version > 0) {
+    return false
+  }
+
+  // Undeleting is a write, which cannot succeed without a budget.
+  const finalProblems = [...ACCESS_PROBLEMS, 'unverified', ...(wantsUndelete ? ['quota'] : [])]
+
+  const hasAnswer = () => {
+    const { isSynced, hasEnded, problem, refusal } = replica.status
+
+    // A caller without a time limit also waits for the end of a temporary refusal. A replaced
+    // identity is refused until the application starts another client, however.
+    const isTemporary = refusal?.isPermanent === false && refusal.error.reason !== 'identity-replaced'
+    const keepsTrying = isTemporary && limits?.timeoutMs === Infinity
+
+    return isSynced || hasEnded || (finalProblems.includes(problem) && !keepsTrying)
+  }
+  await replica.until('openDocument', hasAnswer, limits)
+
+  const { role, problem, refusal, error } = replica.status
+  if (problem === 'quota' || (refusal !== undefined && ACCESS_PROBLEMS.includes(problem))) {
+    throw error
+  }
+
+  // We have a role once the verified roster includes us. The document then opens, even if some of
+  // its edits are `unverified`, and shows that problem in its status.
+  if (role === undefined) {
+    const message = invitation
+      ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
+      : 'this user is not a member of the document'
+
+    throw new WaypostError('not-allowed', message, { hint: 'Ask an admin to add or invite the user.' })
+  }
+
+  return true
+}
+
+/**
+ * Freeing storage deletes the user's offline copies, so we rule out a full disk where we can.
+ * Browsers have a standard error for it, but any error of another kind of storage may be one.
+ */
+function mayBeFull({ cause }: Error): boolean {
+  return cause instanceof DOMException ? cause.name === 'QuotaExceededError' : true
 }

@@ -1,37 +1,16 @@
 // Implements `versionAt()` and `restore()`, which read an earlier version of a document from the
 // edge and bring its content back.
 
-import { applyUpdate, Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { problemError, SyncFailure } from '../../protocol/documents/problems.ts'
 import type { CallOptions } from '../core/index.ts'
-import type { DocumentVersion, Role } from './api.ts'
-import type { LogSync } from './log-sync.ts'
-import { restoringUpdate } from './restore.ts'
-import { applyUpdates } from './updates.ts'
-
-/** What these calls need of an open document (synced-document.ts). */
-export interface VersionedDocument {
-  readonly doc: Doc
-  readonly role: Role | undefined
-  /** The room that the document belongs to, if any. */
-  readonly room: string | undefined
-  /** True while the document is connected, and has read everything that the edge has. */
-  readonly synced: boolean
-  syncEdits(limits: CallOptions): Promise<void>
-  /** Resolves once the condition holds. `what` names the call in errors. */
-  until(what: string, condition: () => boolean, limits: CallOptions): Promise<void>
-  /** Runs the work under the timeout and the signal of `options`. */
-  runCall<Result>(
-    what: string,
-    work: (limits: CallOptions) => Promise<Result>,
-    options?: CallOptions,
-  ): Promise<Result>
-}
+import type { DocumentVersion } from './api.ts'
+import type { Replica } from './replica.ts'
+import { applyAsEdit, Doc, replayIntoDoc, restoringUpdate } from './yjs.ts'
 
 /** Resolves to the newest version that the edge had stored by this date. */
 export async function downloadVersion(
-  document: VersionedDocument,
-  log: LogSync,
+  replica: Replica,
   date: Date,
   options?: CallOptions,
 ): Promise<DocumentVersion> {
@@ -40,28 +19,32 @@ export async function downloadVersion(
     throw new TypeError('versionAt: expected a valid Date')
   }
 
+  // We start again if the connection is lost, or if the log is compacted meanwhile.
   const download = async (limits: CallOptions) => {
     for (;;) {
-      await document.until('versionAt', () => document.synced, limits)
+      await replica.until('versionAt', () => replica.status.isSynced, limits)
 
-      // There is no result if the connection is lost, so we wait for the next one.
-      const stored = await log.readVersion(dateMs)
-      if (stored !== undefined) {
-        return stored
+      try {
+        const stored = await replica.runAlone(async () => replica.connection?.readVersion(dateMs))
+        if (stored !== undefined) {
+          return stored
+        }
+      } catch (error) {
+        const { problem } = SyncFailure.from(error)
+        if (problem !== undefined) {
+          throw problem === 'unverified' ? problemError(problem) : error
+        }
       }
     }
   }
 
-  const { updates, savedAtMs } = await document.runCall('versionAt', download, options)
-
-  const doc = new Doc()
-  applyUpdates(doc, updates)
-  return { doc, savedAt: new Date(savedAtMs) }
+  const { updates, savedAtMs } = await replica.runCall('versionAt', download, options)
+  return { doc: replayIntoDoc(updates), savedAt: new Date(savedAtMs) }
 }
 
 /** Gives the document the content of an earlier version, by means of an ordinary edit. */
 export async function restoreVersion(
-  document: VersionedDocument,
+  replica: Replica,
   version: DocumentVersion,
   options?: CallOptions,
 ): Promise<void> {
@@ -71,21 +54,21 @@ export async function restoreVersion(
 
   const replaceContent = async (limits: CallOptions) => {
     // The edit can delete only the content that this client has read.
-    await document.syncEdits(limits)
+    await replica.syncEdits(limits)
 
     // The only admin of a room's document is the application's server, so its writers may restore.
-    const neededRole = document.room === undefined ? 'admin' : 'write'
-    if (document.role !== neededRole && document.role !== 'admin') {
+    const neededRole = replica.members.room === undefined ? 'admin' : 'write'
+    if (replica.status.role !== neededRole) {
       throw new WaypostError('not-allowed', `restoring a version needs the role '${neededRole}'`, {
         hint: 'Check `document.role` first.',
       })
     }
 
-    applyUpdate(document.doc, buildRestoringEdit(document.doc, version.doc))
-    await document.syncEdits(limits)
+    applyAsEdit(replica.doc, buildRestoringEdit(replica.doc, version.doc))
+    await replica.syncEdits(limits)
   }
 
-  await document.runCall('restore', replaceContent, options)
+  await replica.runCall('restore', replaceContent, options)
 }
 
 function buildRestoringEdit(current: Doc, earlier: Doc): Uint8Array {

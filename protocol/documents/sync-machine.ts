@@ -1138,20 +1138,19 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
 
     // If the problem has made the edge refuse our connection, that error has the details.
-    if (problem === 'refused' || problem === refusalError?.code) {
-      return refusalError ?? NOT_ADMITTED
+    if (refusalError !== undefined && (problem === 'refused' || problem === refusalError.code)) {
+      return refusalError
+    }
+
+    if (problem === 'refused') {
+      const isSame = before?.code === 'not-allowed'
+      return isSame ? before : new WaypostError('not-allowed', 'the edge refused this client')
     }
 
     const cause = problem === 'storage-failed' ? this.#copy.failure : undefined
     return before?.code === problem ? before : problemError(problem, cause)
   }
 }
-
-const NOT_ADMITTED = /* @__PURE__ */ new WaypostError(
-  'not-allowed',
-  'this user is not a member of the document',
-  { hint: 'Ask an admin to add or invite the user.' },
-)
 
 /** After `ok` the roster has our entry, and after `stale` it or the log has somebody else's. */
 function hasRosterGrown(result: Answer): boolean {

@@ -6,11 +6,11 @@
 // way.
 
 import { Awareness } from 'y-protocols/awareness'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import { type Fields, oncePer, type Peer } from '../core/index.ts'
-import type { SharedDocument } from './api.ts'
-import { getApplicationDocument } from './document-api.ts'
-import type { DocumentPresence } from './presence.ts'
+import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { type Fields, oncePer, type Peer } from '../../core/index.ts'
+import type { SharedDocument } from '../api.ts'
+import { getApplicationDocument } from '../handles.ts'
+import { type DocumentPresence, toPeerKey } from './presence.ts'
 
 const FIELD = '__yjs'
 
@@ -67,7 +67,7 @@ class AwarenessAdapter {
 
     presence.events.add('join', (peer) => this.#show(peer), { signal })
     presence.events.add('update', (peer) => this.#show(peer), { signal })
-    presence.events.add('leave', (peer) => this.#hide(toKey(peer)), { signal })
+    presence.events.add('leave', (peer) => this.#hide(toPeerKey(peer)), { signal })
     presence.events.add('presence', () => this.#readOwnState(), { signal })
     signal.addEventListener('abort', () => this.#hideAll())
 
@@ -102,7 +102,7 @@ class AwarenessAdapter {
   }
 
   #show(peer: Peer<Fields>): void {
-    const key = toKey(peer)
+    const key = toPeerKey(peer)
     const text = peer.presence[FIELD]
     const shown = this.#shownPeers.get(key)
     if (text === shown?.text) {
@@ -142,10 +142,6 @@ class AwarenessAdapter {
     this.awareness.emit('change', [changes, this])
     this.awareness.emit('update', [changes, this])
   }
-}
-
-function toKey({ id, connectionId }: Peer<Fields>): string {
-  return `${id} ${connectionId}`
 }
 
 function parseState(text: unknown): EditorState | undefined {

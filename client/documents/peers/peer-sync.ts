@@ -107,7 +107,7 @@ export class PeerSync {
   /** By connection id. Our other tabs are listed under our own. */
   readonly #peers = new Map<string, SyncPeer>()
 
-  /** The peers that count as present in the room, with their rights, by connection id. */
+  /** The peers that count as present in the room, by connection id. */
   readonly #present = new Map<string, Endpoint>()
 
   #tabChannel: BroadcastChannel | undefined
@@ -184,15 +184,11 @@ export class PeerSync {
 
   /** Notes the linked peers that have entered or left the application's room. */
   followRoom(): void {
-    const { host, members } = this.replica
-    if (members.room === undefined) {
+    if (this.replica.members.room === undefined) {
       return
     }
 
-    // Peers who do not know the document's password could use our messages to test guesses.
-    const joined = getRooms(host).get(members.room.name)
-    const inRoom = joined !== undefined && joined.password === members.room.password ? joined.members : []
-    const linked = inRoom.filter(({ connectionId }) => this.#peers.has(connectionId))
+    const linked = this.#inRoom.filter(({ connectionId }) => this.#peers.has(connectionId))
     const linkedIds = new Set(linked.map(({ connectionId }) => connectionId))
 
     for (const endpoint of this.#present.values()) {
@@ -201,11 +197,25 @@ export class PeerSync {
       }
     }
 
-    for (const endpoint of linked) {
-      if (this.#present.get(endpoint.connectionId) !== endpoint) {
-        this.#setPresent(endpoint, true)
-      }
+    for (const endpoint of linked.filter(({ connectionId }) => !this.#present.has(connectionId))) {
+      this.#setPresent(endpoint, true)
     }
+  }
+
+  /** Who is in the application's room or in the hidden one, with the rights that they have now. */
+  get #inRoom(): readonly Endpoint[] {
+    const { room } = this.replica.members
+    if (room === undefined) {
+      return [...this.#present.values()]
+    }
+
+    // Peers who do not know the document's password could use our messages to test guesses.
+    const joined = getRooms(this.replica.host).get(room.name)
+    return joined !== undefined && joined.password === room.password ? joined.members : []
+  }
+
+  #findInRoom({ id, connectionId }: Endpoint): Endpoint | undefined {
+    return this.#inRoom.find((other) => other.connectionId === connectionId && other.id === id)
   }
 
   /** A document without a room joins a hidden one once another client has it open. */
@@ -260,8 +270,8 @@ export class PeerSync {
   /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined if we do not know. */
   #findDeniedRights({ kind, endpoint }: SyncPeer): number | undefined {
     const { host, members } = this.replica
-    const inRoom = this.#present.get(endpoint.connectionId)
-    if (inRoom?.id === endpoint.id) {
+    const inRoom = kind === 'peer' ? this.#findInRoom(endpoint) : undefined
+    if (inRoom !== undefined) {
       return inRoom.access?.denied ?? NOTHING_DENIED
     }
 
@@ -504,7 +514,7 @@ export class PeerSync {
       const isAccepted = this.#maySyncWith(peer) && this.#hasRight(peer, 'presence')
 
       // Only the application's room names its members' users.
-      const inRoom = members.room && this.#present.get(connectionId)
+      const inRoom = members.room && this.#findInRoom(peer.endpoint)
       const sender = inRoom ? toContact(inRoom) : { id, userId: getExtensions(host).userOfKey?.(id) }
 
       if (encoded !== undefined && isAccepted && this.#receivers.includes(peer)) {

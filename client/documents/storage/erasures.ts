@@ -1,104 +1,91 @@
-// Erases this device's copies of deleted documents, and knows which ones it has erased.
-//
-// A stored copy has three parts: the *roster*, which is the signed list of members, the *log* of
-// edits that the edge has stored, and the *pending* edits that the edge does not have yet.
+// Deletes documents from this device: one whose deletion has been verified, or several to free space.
 
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { type FeatureHost, wallClockMs } from '../core/index.ts'
-import type { DocumentAccess } from './access-types.ts'
-import type { CatalogueNotes } from './catalogue-notes.ts'
-import { deleteQueuedFiles, hasQueuedFiles } from './queued-files.ts'
-import { FOLDERS } from './storage-keys.ts'
-import type { StoredCopy } from './stored-copy.ts'
-import { eraseStoredCopy } from './stored-documents.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { documentIdInKey, type FeatureHost, getFeatureHost, type Storage } from '../../core/index.ts'
+import type { Replica } from '../replica.ts'
+import { FOLDERS, MARK, queueFolder } from './keys.ts'
 
-interface ErasureOptions {
-  /** True if the application has asked for the deletion, or has given up its unsent edits. */
-  readonly isRequested: boolean
-  /** True if attached files wait on this device for their upload. */
-  readonly hasFiles: boolean
+/** Resolves to true if this device has seen the document's deletion, and has no copy left. */
+export async function hasErased(host: FeatureHost, id: string): Promise<boolean> {
+  const mark = await host.storage.get(FOLDERS.deleted + id)
+  return mark !== undefined && !(await hasCopy(host, id))
 }
 
-export class Erasures {
-  readonly #host: FeatureHost
-  /** Records each deletion in the user's list of documents. */
-  readonly #notes: CatalogueNotes
-  #running: Promise<unknown> = Promise.resolve()
+/** Resolves to true if this device has stored the document's roster, or unsent edits or files. */
+export async function hasCopy({ storage, waypost }: FeatureHost, id: string): Promise<boolean> {
+  const first = { limit: 1 }
+  const found = await Promise.all([
+    storage.list(`${FOLDERS.roster}${id}/`, first),
+    storage.list(`${FOLDERS.pending}${id}/`, first),
+    getFeatureHost(waypost, 'attachments').storage.list(queueFolder(id), first),
+  ])
 
-  constructor(host: FeatureHost, notes: CatalogueNotes) {
-    this.#host = host
-    this.#notes = notes
-  }
-
-  /** Resolves when the erasures that have started so far are over. */
-  finished(): Promise<unknown> {
-    return this.#running
-  }
-
-  /** Resolves to true if this device has seen the document's deletion, and has no copy left. */
-  async hasErased(id: string): Promise<boolean> {
-    // `eraseStoredCopy` leaves this mark behind.
-    const mark = await this.#host.storage.get(FOLDERS.deleted + id)
-    return mark !== undefined && !(await this.hasCopy(id))
-  }
-
-  /** Resolves to true if this device has stored the document's roster, or unsent edits or files. */
-  async hasCopy(id: string): Promise<boolean> {
-    const { storage } = this.#host
-    const firstRosterEntry = await storage.get(`${FOLDERS.roster}${id}/0`)
-    if (firstRosterEntry) {
-      return true
-    }
-
-    const pending = await storage.list(`${FOLDERS.pending}${id}/`)
-    return pending.length > 0 || hasQueuedFiles(this.#host, id)
-  }
-
-  /**
-   * Starts erasing a document whose deletion has been verified. Returns false if the copy must stay
-   * for now. If erasing fails, the background sync tries again.
-   */
-  tryToStart(access: DocumentAccess, storedCopy: StoredCopy, options: ErasureOptions): boolean {
-    const folders = chooseFolders(storedCopy, options)
-    if (folders === undefined) {
-      return false
-    }
-
-    // Freezing stops the copy from storing anything more.
-    this.#running = Promise.all([this.#running, storedCopy.freeze()])
-      .then(async () => {
-        const id = toBase64url(access.id)
-
-        // Queued files are unsent work too, and share the fate of the pending edits.
-        if (folders.includes(FOLDERS.pending)) {
-          await deleteQueuedFiles(this.#host, id)
-        }
-
-        await eraseStoredCopy(this.#host.storage, id, folders)
-        this.#notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })
-      })
-      .catch(this.#host.report.failure('erasing a deleted document'))
-
-    return true
-  }
+  return found.flat().length > 0
 }
 
-/** Returns the parts of a copy to erase, or undefined to keep all of it. */
-function chooseFolders(
-  storedCopy: StoredCopy,
-  { isRequested, hasFiles }: ErasureOptions,
-): string[] | undefined {
-  const hasLog = storedCopy.rows.length > 0
-  if (hasLog || isRequested) {
-    return [FOLDERS.log, FOLDERS.roster, FOLDERS.pending]
-  }
+/**
+ * Starts to erase the copy of a deleted document. Returns undefined if it must stay for now. The
+ * erasure leaves a mark, so that opening the document by name does not create it again.
+ */
+export function tryToErase(replica: Replica): Promise<void> | undefined {
+  const { copy, hasQueuedFiles } = replica.local
 
   // Without a log, this is typically a new device that has opened the document by name, and did not
-  // know yet that it was deleted. Any pending edits or files are new work, which must not be lost.
-  if (storedCopy.pending.size > 0 || hasFiles) {
+  // know yet that it was deleted. Its edits and files are new work, which must not be lost, unless
+  // the application has deleted the document itself or has discarded them.
+  const keepsWork = copy.rows.length === 0 && !replica.isDeleting && !copy.isFrozen
+  if (keepsWork && (copy.pending.size > 0 || hasQueuedFiles)) {
     return undefined
   }
 
-  // Another tab may have stored pending edits that this copy has not seen, so that folder stays.
-  return [FOLDERS.log, FOLDERS.roster]
+  // Even then, another tab may have stored new work that this copy has not seen.
+  return erase(replica, { keepsWork })
+}
+
+async function erase(replica: Replica, { keepsWork }: { keepsWork: boolean }): Promise<void> {
+  const { id, local, host } = replica
+  const { storage } = host
+
+  const freezing = local.copy.freeze()
+  local.onChange()
+  await freezing
+
+  const files = getFeatureHost(host.waypost, 'attachments').storage
+  if (!keepsWork && (await files.list(queueFolder(id), { limit: 1 })).length > 0) {
+    await (await replica.loadFiles()).deleteAll()
+  }
+
+  const folders = [FOLDERS.log, FOLDERS.roster, ...(keepsWork ? [] : [FOLDERS.pending])]
+  const entries = await storage.listTogether(folders.map((folder) => `${folder}${id}/`))
+  const shortcuts = (await storage.list(FOLDERS.shortcut)).filter(([, to]) => equalBytes(to, utf8(id)))
+
+  const changes = toDeletions([...entries, ...shortcuts, [FOLDERS.checked + id]])
+  await storage.commit(changes.set(FOLDERS.deleted + id, MARK))
+}
+
+/**
+ * Frees storage by deleting the logs that can be downloaded again: those of documents that are not
+ * in use and have no unsent edits. Resolves to true if it deleted anything.
+ */
+export async function deleteUnusedLogs(storage: Storage, isInUse: (id: string) => boolean) {
+  const listIds = async (folder: string) =>
+    new Set((await storage.list(folder)).map(([key]) => documentIdInKey(key)))
+
+  const idsWithUnsentEdits = await listIds(FOLDERS.pending)
+  let hasDeleted = false
+
+  // Every stored document has a roster.
+  for (const id of await listIds(FOLDERS.roster)) {
+    if (!idsWithUnsentEdits.has(id) && !isInUse(id)) {
+      const rows = await storage.list(`${FOLDERS.log}${id}/rows/`)
+      hasDeleted ||= rows.length > 0
+      await storage.commit(toDeletions([...rows, [`${FOLDERS.log}${id}/synced`]]))
+    }
+  }
+
+  return hasDeleted
+}
+
+function toDeletions(entries: readonly (readonly [key: string, value?: Uint8Array])[]) {
+  return new Map<string, Uint8Array | undefined>(entries.map(([key]) => [key, undefined]))
 }

@@ -1,9 +1,13 @@
 // The keys under which a device stores its documents.
 
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { type Lazy, lazy } from '../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { QUEUED_FILES_FOLDER, UNSENT_EDITS_FOLDER } from '../../core/index.ts'
+import { passwordSeed } from '../../../protocol/documents/crypto/password.ts'
+import { oncePer, QUEUED_FILES_FOLDER, UNSENT_EDITS_FOLDER, type Waypost } from '../../core/index.ts'
+import { requireSubtle } from '../../core/internals.ts'
 import type { DocumentTarget } from '../document-url.ts'
 
 /** Key prefixes that are followed by a document's id. */
@@ -34,6 +38,9 @@ export const FOLDERS = {
 
   /** Followed by a room's name. It holds the id and the key of that room's document. */
   roomKey: 'roomKey/',
+
+  /** Followed by a peer id. Marks an identity whose catalogue shows that it has replaced another. */
+  successor: 'successor/',
 } as const
 
 /** The queue of a document's files that wait for their upload, in the storage of `attachments`. */
@@ -59,4 +66,27 @@ export async function toShortcutKey(
   const text = JSON.stringify([identityId, name, room, ...secrets])
 
   return FOLDERS.shortcut + toBase64url(await hash.sha256(utf8(text)))
+}
+
+const SEEDS_IN_MEMORY_MAX = 256
+
+const getSeeds = oncePer((_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX))
+
+/** Stretching a guessable password is slow on purpose, so a client does it only once. */
+export async function derivePasswordSeed(
+  waypost: Waypost,
+  network: string,
+  { room, password }: DocumentTarget,
+): Promise<Uint8Array | undefined> {
+  if (room === undefined || password === undefined) {
+    return undefined
+  }
+
+  const seeds = getSeeds(waypost)
+  const key = JSON.stringify([network, room, password])
+  const derive = () => passwordSeed(requireSubtle('document passwords'), network, room, password)
+  const getSeed = seeds.get(key) ?? lazy(derive)
+  seeds.set(key, getSeed)
+
+  return getSeed()
 }

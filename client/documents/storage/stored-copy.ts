@@ -104,13 +104,14 @@ export interface PendingUpdate extends WaitingEdit, UpdateOrigin {
   /** False for an edit that another client has sent us, and is responsible for. */
   readonly isOwn: boolean
 
-  /** Undefined while the copy has no store. */
+  /** Undefined until the copy is loaded. */
   readonly key: string | undefined
 }
 
 export class StoredCopy {
-  /** Undefined until `load`. Until then, edits wait in memory. */
   store: DocumentStore | undefined
+
+  /** Undefined until `load`. Until then, edits wait in memory. */
   id: string | undefined
 
   /** The entries of the log, oldest first. The first may be a checkpoint. */
@@ -349,9 +350,9 @@ export class StoredCopy {
 
   // ---- committing -------------------------------------------------------------------------------
 
-  /** True if the copy has a store, and every change has been committed to it. */
+  /** True if the copy is loaded, and every change has been committed. */
   get isStored(): boolean {
-    return this.store !== undefined && this.#writes.isEmpty
+    return this.id !== undefined && this.#writes.isEmpty
   }
 
   get failure(): Error | undefined {

@@ -15,10 +15,10 @@
 // A modified client can put anything into the array. That must neither break reading, nor keep
 // later hosts from writing.
 
-import type { Doc, Array as YArray } from 'yjs'
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { Doc, YArray } from '../yjs.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   decode,
   type EncodedValues,
@@ -27,9 +27,9 @@ import {
   listWrites,
   readValues,
   type Write,
-} from '../../protocol/documents/host-writes.ts'
-import { Listeners, type Room } from '../core/index.ts'
-import type { HostMap, HostMapChange, ReadonlyHostMap, SharedDocument } from './api.ts'
+} from '../../../protocol/documents/host-writes.ts'
+import { Listeners, type Room } from '../../core/index.ts'
+import type { HostMap, HostMapChange, ReadonlyHostMap, SharedDocument } from '../api.ts'
 import { checkViewArguments } from './view-arguments.ts'
 
 type AnyValues = Record<string, unknown>
