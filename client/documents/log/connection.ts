@@ -39,8 +39,11 @@ const PING_INTERVAL_MS = 10_000
 /** If the socket ends for one of these reasons, the client tries again later. */
 const TEMPORARY_ENDS: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
-/** How many parts of a blob we request at once. */
-const PARTS_IN_FLIGHT_MAX = 8
+/**
+ * How many parts of a blob we request at once. The edge closes a socket that leaves much more than
+ * that unread. It tolerates only the smaller number while many clients download slowly.
+ */
+const PARTS_IN_FLIGHT = { usually: 8, afterInterruption: 2 } as const
 
 export interface LogListener {
   /** Called for each attempt to connect. Returns its first frame, which is a `read`. */
@@ -79,7 +82,7 @@ export function openLogSocket(
     scope: tokenScope,
 
     subprotocols: (_pass, joinSubprotocols) => {
-      connection = new LogConnection(members, socket)
+      connection = new LogConnection(members, socket, connection)
       const firstFrame = listener.onAttempt(connection)
 
       return [...joinSubprotocols, READ_SUBPROTOCOL_PREFIX + toBase64url(firstFrame)]
@@ -154,7 +157,11 @@ export class LogConnection {
   /** The content of our last blob, so that we need not download it when its entry comes back. */
   #ownBlob: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
 
-  constructor(members: Membership, socket: Pick<FeatureSocket, 'send'>) {
+  /** True once a download has been cut short, on this connection or an earlier one. */
+  #wasDownloadInterrupted: boolean
+
+  constructor(members: Membership, socket: Pick<FeatureSocket, 'send'>, previous?: LogConnection) {
+    this.#wasDownloadInterrupted = previous !== undefined && previous.#wasDownloadInterrupted
     this.#members = members
     this.#socket = socket
   }
@@ -449,7 +456,12 @@ export class LogConnection {
         this.progress += 1
       }
     }
-    await Promise.all(Array.from({ length: PARTS_IN_FLIGHT_MAX }, fetchParts))
+
+    const inFlight = PARTS_IN_FLIGHT[this.#wasDownloadInterrupted ? 'afterInterruption' : 'usually']
+    await Promise.all(Array.from({ length: inFlight }, fetchParts)).catch((error) => {
+      this.#wasDownloadInterrupted = true
+      throw error
+    })
 
     const blob = concat(parts)
     if (!equalBytes(await this.#members.suite.hash.sha256(blob), hash)) {

@@ -1,33 +1,32 @@
-// Builds and signs the entries that change a document's *roster*, which has a *slot* for each
-// member and invitation. An *epoch* lasts from one rotation of the document's keys to the next.
-//
-// Each method resolves to the next entry of its change, or to undefined once nothing is left to
-// change. A change can take several entries, so the caller appends each one at the edge, and then
-// calls the method again.
+// Builds and signs the entries that change a document's roster. Each method resolves to the next
+// entry of its change, or to undefined once nothing is left to change. A change can take several
+// entries, so the caller appends each one at the edge, reads it back, and calls the method again.
 
-import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
-import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
-import { type EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
-import { type MemberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
-import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import { concat, equalBytes, Writer } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { NO_BYTES, SECOND_MS } from '../../../protocol/core/base/units.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { EpochKeys, openEpochs } from '../../../protocol/documents/crypto/keys.ts'
+import { type MemberKeys, memberRecord } from '../../../protocol/documents/crypto/member-keys.ts'
 import {
   type DocumentRole,
-  type EntryKind,
   type GroupRole,
   isLowerRole,
   type LogEntry,
-  ROLES,
-} from '../../protocol/documents/entry.ts'
-import { encodeMemberRecord, type MemberRecord } from '../../protocol/documents/entry-bodies.ts'
-import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
-import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import type { DocumentAccess } from './access-types.ts'
-import type { SignOptions } from './entry-signer.ts'
-import { buildRotation } from './key-rotation.ts'
-import type { StoredCopy } from './stored-copy.ts'
+} from '../../../protocol/documents/entry.ts'
+import type { MemberRecord } from '../../../protocol/documents/entry-bodies.ts'
+import { DOCUMENT_MEMBERS_MAX } from '../../../protocol/documents/limits.ts'
+import type { DocumentRoster } from '../../../protocol/documents/roster.ts'
+import { invitationExpiresAtMs, type RosterSlot } from '../../../protocol/documents/roster-slot.ts'
+import type { LogRow } from '../../../protocol/documents/sync-types.ts'
+import { wallClockMs } from '../../core/index.ts'
+import { beginBody, type Membership } from './membership.ts'
+
+/**
+ * When members are removed, at most this number of their log entries stay valid. The other entries
+ * become void, and the remaining writers append their content again.
+ */
+const RETAINED_ENTRIES_MAX = 8_192
 
 /** The public keys of an identity that an admin adds. */
 export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
@@ -35,42 +34,16 @@ export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
   readonly signature?: Uint8Array
 }
 
-/** This client, as the one who makes the changes. */
-export interface SigningMember {
-  readonly roster: DocumentRoster
-  readonly signatures: EntrySignatures
-  /** The keys that identify us as a member. */
-  readonly self: MemberKeys
-  /** The same for the identities that this user has replaced. */
-  readonly former: readonly MemberKeys[]
-  /** The keys from the invite URL with which the document was opened. */
-  readonly invitation: MemberKeys | undefined
-  /** Undefined unless we are a member. */
-  readonly slot: RosterSlot | undefined
-  /** The keys that encrypt the content in the current epoch. */
-  readonly keys: EpochKeys | undefined
-  sign(kind: EntryKind, body: Uint8Array, options?: SignOptions): Promise<LogEntry>
-}
-
 export class RosterChanges {
-  readonly #suite: Suite
-  readonly #me: SigningMember
+  readonly #me: Membership
   readonly #roster: DocumentRoster
-  readonly #storedCopy: StoredCopy
-  /** True if the document was opened in order to undo its deletion. */
-  readonly #wantsUndelete: boolean
+  readonly #listRetainableRows: () => readonly LogRow[]
 
-  constructor(
-    suite: Suite,
-    me: SigningMember,
-    storedCopy: StoredCopy,
-    { wantsUndelete = false }: Pick<DocumentAccess, 'wantsUndelete'>,
-  ) {
-    this.#suite = suite
+  /** `listRetainableRows` returns the entries of the log that may stay valid after a removal. */
+  constructor(me: Membership, listRetainableRows: () => readonly LogRow[]) {
     this.#me = me
     this.#roster = me.roster
-    this.#storedCopy = storedCopy
-    this.#wantsUndelete = wantsUndelete
+    this.#listRetainableRows = listRetainableRows
   }
 
   // ---- granting access --------------------------------------------------------------------------
@@ -78,7 +51,6 @@ export class RosterChanges {
   async invite(
     guest: MemberKeys,
     role: DocumentRole,
-    nowMs: number,
   ): Promise<LogEntry | undefined> {
     if (this.#roster.slots.some(({ id }) => equalBytes(id, guest.id))) {
       return undefined
@@ -87,10 +59,10 @@ export class RosterChanges {
     const epochKeys = this.#requireAdminKeys()
     this.#checkCapacity()
 
-    const record = await memberRecord(this.#suite, guest)
+    const record = await memberRecord(this.#me.suite, guest)
     const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
-    const atSeconds = Math.floor(nowMs / SECOND_MS)
+    const atSeconds = Math.floor(wallClockMs() / SECOND_MS)
     const body = beginBody(role, record).u32(atSeconds).bytes(envelopeHash).done()
     return this.#me.sign('invite', body, { envelopes: [envelope] })
   }
@@ -103,7 +75,6 @@ export class RosterChanges {
   async addMember(
     identity: PublishedIdentity,
     role: DocumentRole,
-    nowMs: number,
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
     const epochKeys = this.#requireAdminKeys()
@@ -127,7 +98,7 @@ export class RosterChanges {
     // The member has this role now. But a demotion is complete only after a rotation, because until
     // then the member still has the key for writing.
     const wasDemoted = [...currentSlots, ...previousSlots].some(({ isDemoted }) => isDemoted)
-    return wasDemoted ? this.rotateIfDue(nowMs) : undefined
+    return wasDemoted ? this.rotateIfDue() : undefined
   }
 
   async #addNewMember(identity: PublishedIdentity, role: DocumentRole, epochKeys: EpochKeys) {
@@ -136,7 +107,7 @@ export class RosterChanges {
     // A member's record has the hash of the secret with which it opens the socket. We do not know a
     // new member's, so the edge admits it by its peer id. We fill the field with random bytes,
     // because the roster refuses a hash that another member already has.
-    const record = { ...identity, accessHash: this.#suite.random(SIZES.hash) }
+    const record = { ...identity, accessHash: this.#me.suite.random(SIZES.hash) }
     const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
     const proof = identity.signature ?? NO_BYTES
@@ -163,7 +134,7 @@ export class RosterChanges {
       return undefined
     }
 
-    const record = await memberRecord(this.#suite, groupKeys)
+    const record = await memberRecord(this.#me.suite, groupKeys)
     const epochKeys = this.#requireAdminKeys()
     const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
@@ -215,7 +186,7 @@ export class RosterChanges {
    */
   async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
     const { roster, self, signatures } = this.#me
-    const epochs = await openEpochs(this.#suite, roster, slot, signer)
+    const epochs = await openEpochs(this.#me.suite, roster, slot, signer)
     const epochKeys = epochs[roster.epoch]
 
     // The slot's keys have not arrived, or do not decrypt. We cannot take its place without them.
@@ -223,7 +194,7 @@ export class RosterChanges {
       return undefined
     }
 
-    const record = await memberRecord(this.#suite, self)
+    const record = await memberRecord(this.#me.suite, self)
     const envelope = await epochKeys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
     const body = await signatures.joinBody(self.key, kind, slot.number, record, envelope)
 
@@ -253,40 +224,76 @@ export class RosterChanges {
     return this.#me.sign('delete', NO_BYTES)
   }
 
-  async undelete(): Promise<LogEntry | undefined> {
-    const isDue = this.#wantsUndelete && this.#me.slot?.role === 'admin'
-    return isDue ? this.#me.sign('undelete', NO_BYTES) : undefined
+  undelete(): Promise<LogEntry> {
+    return this.#me.sign('undelete', NO_BYTES)
   }
 
   /** An admin rotates the keys once a member has left, been demoted or replaced its key. */
-  async rotateIfDue(nowMs: number): Promise<LogEntry | undefined> {
+  async rotateIfDue(): Promise<LogEntry | undefined> {
     const isDue = this.#roster.needsNewKeys && this.#me.slot?.role === 'admin'
-    return isDue ? this.#rotate([], nowMs) : undefined
+    return isDue ? this.#rotate([]) : undefined
   }
 
   /** Removes a member or an invitation, one slot at a time, and rotates the keys. */
-  async remove(id: Uint8Array, nowMs: number): Promise<LogEntry | undefined> {
+  async remove(id: Uint8Array): Promise<LogEntry | undefined> {
     const [nextSlot] = this.#roster.findWithSuccessors(id)
-    return nextSlot === undefined ? undefined : this.#rotate([nextSlot], nowMs)
+    return nextSlot === undefined ? undefined : this.#rotate([nextSlot])
   }
 
-  async removeGroups(nowMs: number): Promise<LogEntry | undefined> {
+  async removeGroups(): Promise<LogEntry | undefined> {
     const groups = this.#roster.active.filter(({ isGroup }) => isGroup)
-    return groups.length > 0 ? this.#rotate(groups, nowMs) : undefined
+    return groups.length > 0 ? this.#rotate(groups) : undefined
   }
 
   /** Every rotation is an entry of the kind `remove`, even if it removes nobody. */
-  async #rotate(slotsToRemove: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
-    const { body, envelopes } = await buildRotation({
-      suite: this.#suite,
-      roster: this.#roster,
-      storedCopy: this.#storedCopy,
-      oldKeys: this.#requireAdminKeys(),
-      slotsToRemove,
-      nowMs,
-    })
+  async #rotate(slotsToRemove: readonly RosterSlot[]): Promise<LogEntry> {
+    const { suite, roster } = this.#me
+    const oldKeys = this.#requireAdminKeys()
+    const stayingSlots = this.#findStayingSlots(slotsToRemove)
+    const endingSlots = roster.active.filter((slot) => !stayingSlots.includes(slot))
 
-    return this.#me.sign('remove', body, { envelopes })
+    // A removal voids all entries of the departing members, except those whose hashes it lists. An
+    // earlier rotation has already listed the entries of those who had left by then.
+    const isDeparting = (signer: number) =>
+      !stayingSlots.some(({ number }) => number === signer) && !roster.isRotatedOut(signer)
+    const retainedHashes = this.#listRetainableRows()
+      .filter(({ source }) => isDeparting(source.signer))
+      .slice(0, RETAINED_ENTRIES_MAX)
+      .map(({ source }) => source.hash)
+
+    // Whoever has the new keys can decrypt the old read key, and so read the earlier edits.
+    const readAndWriteKeys = suite.random(2 * SIZES.aeadKey)
+    const newKeys = await EpochKeys.from(suite, readAndWriteKeys, { isWriter: true })
+    const previousKey = await newKeys.seal('previous key', oldKeys.readKey)
+    const envelopes = await Promise.all(
+      stayingSlots.map((slot) => newKeys.envelopeFor(slot, this.#lastHash)),
+    )
+
+    // The body has two lists, each preceded by its length, and then two values of a fixed size.
+    const body = new Writer().u16(endingSlots.length)
+    for (const { number } of endingSlots) {
+      body.u16(number)
+    }
+    body.u16(retainedHashes.length).bytes(concat(retainedHashes))
+    body.bytes(previousKey).bytes(await suite.hash.sha256(concat(envelopes)))
+
+    return this.#me.sign('remove', body.done(), { envelopes })
+  }
+
+  /**
+   * Returns the slots that get the new keys. An invitation stays only if it has not expired and the
+   * admin who created it stays too, because that admin knows the invitation's keys.
+   */
+  #findStayingSlots(slotsToRemove: readonly RosterSlot[]): RosterSlot[] {
+    const others = this.#roster.active.filter((slot) => !slotsToRemove.includes(slot))
+    const isStayingMember = (slotNumber: number) =>
+      others.some(({ number, invitation }) => number === slotNumber && invitation === undefined)
+
+    return others.filter(
+      ({ invitation }) =>
+        invitation === undefined ||
+        (isStayingMember(invitation.by) && wallClockMs() < invitationExpiresAtMs(invitation)),
+    )
   }
 
   // ---- helpers ----------------------------------------------------------------------------------
@@ -297,7 +304,7 @@ export class RosterChanges {
    */
   async #encryptKeysFor(record: MemberRecord, role: DocumentRole, epochKeys: EpochKeys) {
     const envelope = await epochKeys.envelopeFor({ ...record, role }, this.#lastHash)
-    return { envelope, envelopeHash: await this.#suite.hash.sha256(envelope) }
+    return { envelope, envelopeHash: await this.#me.suite.hash.sha256(envelope) }
   }
 
   get #lastHash(): Uint8Array {
@@ -325,9 +332,4 @@ export class RosterChanges {
       hint: 'Ask an admin to make this change.',
     })
   }
-}
-
-/** The body of an entry that grants a role begins with that role and the member's public keys. */
-export function beginBody(role: DocumentRole, record: MemberRecord): Writer {
-  return new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
 }
