@@ -5,11 +5,10 @@
 // that decrypts and appends updates for us. We apply them here, in the calling process, because a
 // malicious writer can make that take minutes, and the backend serves every room.
 
-import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { DOCUMENT_LOG_BYTES_MAX, JOB_BYTES_MAX, type JobInput } from '../../protocol/server/jobs.ts'
-import { buildCheckpoint, replayIntoDoc, restoringUpdate } from '../documents/replay.ts'
+import { buildCheckpoint, type Doc, mergeInHalves, replayIntoDoc, restoringUpdate, visitRanges } from '../documents/yjs.ts'
 import type { Transport } from './transport.ts'
 
 /** Leaves space for the rest of the job. The edge would refuse a larger checkpoint too. */
@@ -23,14 +22,14 @@ const GROWTH_BYTES_MAX = DOCUMENT_LOG_BYTES_MAX - MIB
 export async function read(
   transport: Transport,
   version: JobInput<'readDocument'>,
-): Promise<Y.Doc> {
+): Promise<Doc> {
   return replayIntoDoc(await readAndCompact(transport, version))
 }
 
 export async function edit<Result>(
   transport: Transport,
   room: string,
-  change: (doc: Y.Doc) => Result,
+  change: (doc: Doc) => Result,
 ): Promise<Awaited<Result>> {
   const log = await readAndCompact(transport, { room })
   const doc = replayIntoDoc(log)
@@ -40,7 +39,7 @@ export async function edit<Result>(
   const result = await change(doc)
 
   if (updates.length > 0) {
-    const update = Y.mergeUpdates(updates)
+    const update = mergeInHalves(updates)
     checkGrowth(log, update, GROWTH_BYTES_MAX)
     await append(transport, room, update)
   }
@@ -76,7 +75,11 @@ function checkGrowth(log: readonly Uint8Array[], update: Uint8Array, bytesMax: n
     return
   }
 
-  const addsContent = Y.decodeUpdate(update).structs.length > 0
+  let addsContent = false
+  visitRanges(update, (kind) => {
+    addsContent ||= kind === 'insertions'
+  })
+
   if (addsContent) {
     throw new WaypostError('too-large', "the edit would make the document's log too large", {
       hint: `Delete content until it is under ${JOB_BYTES_MAX / MIB} MiB, in an edit that adds nothing.`,

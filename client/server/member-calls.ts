@@ -3,7 +3,6 @@
 // done by the backend's Durable Object (member/), which runs a Waypost client. Each request to that
 // object is called a *job*.
 
-import type { Doc } from 'yjs'
 import type {
   ChannelName,
   DeclaredClaims,
@@ -13,6 +12,7 @@ import type {
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import type { JobInput } from '../../protocol/server/jobs.ts'
+import type { Doc } from '../documents/yjs.ts'
 import { addUsers, checkTokenUserId, publishUserKeys, type Server } from './add-users.ts'
 import type { Transport } from './transport.ts'
 

@@ -1,7 +1,7 @@
 // Lets a server read a `hostMap` without importing the client.
 
-import type { Doc } from 'yjs'
 import { decode, listWrites, readValues } from '../../protocol/documents/host-writes.ts'
+import type { Doc } from '../documents/yjs.ts'
 
 /**
  * Returns the entries of a `hostMap` in a document that your server has read. It keeps

@@ -50,6 +50,8 @@ export const BLOB_BYTES_MAX = 16 * MIB
  * chunk before a ping times out.
  */
 export const CHUNK_BYTES = 128 * KIB
+/** An edit up to this size surely fits into one frame, whatever its encryption adds. */
+export const SINGLE_FRAME_EDIT_BYTES = CHUNK_BYTES / 2
 /** Maximum size of a live frame. Larger updates are delivered only through the log. */
 export const LIVE_BYTES_MAX = 64 * KIB
 /** Maximum size of a member's presence, which must fit into a live frame. */
@@ -67,6 +69,11 @@ export const ADOPT_DELAY_MS = 8_000
  */
 export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
 export const ADOPT_BATCH_MS = 300_000
+/**
+ * Building a checkpoint is expensive, so a writer waits this long after one has failed. Editing
+ * continues meanwhile, and the user sees an error only if the log becomes full.
+ */
+export const CHECKPOINT_RETRY_MS = 300_000
 /** Delay before a client retries after the edge has refused it. */
 export const DOCUMENT_RETRY_MS = 30_000
 /** Minimum intervals between live frames. They keep a client within the edge's rate limit. */

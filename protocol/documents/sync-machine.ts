@@ -35,7 +35,7 @@ import {
   type LogPage,
   parsePage,
 } from './frames.ts'
-import { CHUNK_BYTES, DOCUMENT_RETRY_MS } from './limits.ts'
+import { CHECKPOINT_RETRY_MS, DOCUMENT_RETRY_MS, SINGLE_FRAME_EDIT_BYTES } from './limits.ts'
 import {
   type DocumentProblem,
   problemError,
@@ -68,15 +68,6 @@ const KEY_RETRY_MS = 1_000
 
 /** While the server keeps returning the key that the edge denies, we pause after this many. */
 const KEY_REQUESTS_BETWEEN_PAUSES = 4
-
-/**
- * Building a checkpoint is expensive, so we wait this long after one has failed. Editing continues
- * meanwhile, and the user sees an error only if the log becomes full.
- */
-export const CHECKPOINT_RETRY_MS = 300_000
-
-/** An edit up to this size surely fits into one frame, whatever its encryption adds. */
-const SINGLE_FRAME_EDIT_BYTES = CHUNK_BYTES / 2
 
 /**
  * The edge hibernates, so it looks for dead sockets only when a client asks it to sweep them. This

@@ -1,7 +1,7 @@
 // The backend's records of who has which key of a room's document, with the rosters faked.
 
 import { expect, it, vi } from 'vitest'
-import type { RoomRoster } from '../../client/documents/room-admin.ts'
+import type { RoomRoster } from '../../client/server/member/room-log.ts'
 import { RoomKeys } from '../../client/server/member/room-keys.ts'
 import { ROTATION_RETRY_MS } from '../../client/server/member/room-rotations.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'

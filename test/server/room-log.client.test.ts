@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { openDocument } from '../../client/documents/index.ts'
-import { openRoomLog } from '../../client/documents/room-admin.ts'
+import { RoomLog } from '../../client/server/member/room-log.ts'
 import { createBackend } from '../../client/server/index.ts'
 import { editDocument, readDocument } from '../../client/server/member/documents.ts'
 import { IdlePool } from '../../client/server/member/idle-pool.ts'
@@ -42,9 +42,9 @@ async function localMember(): Promise<JobContext> {
   const waypost = await openClient(edge.url, withAccess({}))
   const documents: BackendSession['documents'] = new IdlePool({
     idleMs: 0,
-    open: (room) => openRoomLog(waypost, room),
+    open: (room) => RoomLog.open(waypost, room, 'content'),
     isUsable: () => true,
-    close: (log) => log.close(),
+    close: async (log) => log.close(),
     onCloseError: (error) => expect.unreachable(String(error)),
   })
 

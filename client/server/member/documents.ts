@@ -11,10 +11,9 @@ import {
   type JobInput,
   type JobResult,
 } from '../../../protocol/server/jobs.ts'
-import { type RoomDocumentLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
-import type { BackendSession } from './session.ts'
+import { RoomLog } from './room-log.ts'
 
 /** With the date `at`, this reads the document as it was then. */
 export async function readDocument(
@@ -49,42 +48,32 @@ export function compactDocument(
 }
 
 /** Does nothing if the document is not deleted. */
-export function undeleteDocument(
+export async function undeleteDocument(
   context: JobContext,
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
-  return context.withSession(async (session) => {
-    const state = await findDeletionState(session, room)
-
-    if (state === 'erased') {
-      throw new WaypostError('deleted', "the room's document was deleted more than a week ago", {
-        hint: 'The room has a new, empty document.',
-      })
-    }
-
-    if (state === 'deleted') {
-      const undelete = () => undeleteRoomDocument(session.waypost, room)
-      await getRoomKeys(context).undeleteAndRotate(room, undelete)
-    }
-  })
-}
-
-/**
- * A week after its deletion, the edge erases a document, and the room gets a new one. We can detect
- * that only until someone edits the new one.
- */
-async function findDeletionState(
-  { documents }: BackendSession,
-  room: string,
-): Promise<'live' | 'deleted' | 'erased'> {
-  try {
-    return await documents.use(room, async (log) => {
-      await log.sync()
-      return log.isUnusedSuccessor ? 'erased' : 'live'
-    })
-  } catch (error) {
+  // A week after its deletion, the edge erases a document, and the room gets a new one. We can
+  // detect that only until someone edits the new one.
+  const state = await withLog(context, room, async (log) =>
+    (await log.isUnusedSuccessor()) ? 'erased' : 'live',
+  ).catch((error) => {
     throwUnlessDeleted(error)
-    return 'deleted'
+    return 'deleted' as const
+  })
+
+  if (state === 'erased') {
+    throw new WaypostError('deleted', "the room's document was deleted more than a week ago", {
+      hint: 'The room has a new, empty document.',
+    })
+  }
+
+  if (state === 'deleted') {
+    await getRoomKeys(context).undeleteAndRotate(room, () =>
+      context.withSession(async ({ waypost }) => {
+        const log = await RoomLog.open(waypost, room, 'undelete')
+        log.close()
+      }),
+    )
   }
 }
 
@@ -100,7 +89,7 @@ export function deleteDocument(
 function withLog<Result>(
   context: JobContext,
   room: string,
-  work: (log: RoomDocumentLog) => Promise<Result>,
+  work: (log: RoomLog) => Promise<Result>,
 ): Promise<Result> {
   return context.withSession(({ documents }) => documents.use(room, work))
 }

@@ -7,9 +7,9 @@
 
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import { oncePer, wallClockMs } from '../../core/index.ts'
-import { groupSeed, withRoomRoster } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { RoomKeys } from './room-keys.ts'
+import { groupSeed, RoomLog } from './room-log.ts'
 
 export const getRoomKeys = oncePer(
   (context: JobContext) =>
@@ -19,7 +19,10 @@ export const getRoomKeys = oncePer(
       pay: (payer, cost) => context.host.pay(payer, cost),
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withRoster: (room, work) =>
-        context.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),
+        context.withSession(async ({ waypost }) => {
+          const log = await RoomLog.open(waypost, room, 'roster')
+          return work(log).finally(() => log.close())
+        }),
       // The seed is the secret that all users with this role share until the next rotation.
       deriveSeed: (epoch, role) =>
         context.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),

@@ -7,7 +7,7 @@
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { type BackendStore, readValue } from '../../../protocol/server/backend-host.ts'
 import { isObsolete, type KeyHolder } from '../../../protocol/server/key-holders.ts'
-import type { RoomEpoch } from '../../documents/room-admin.ts'
+import type { RoomEpoch } from './room-log.ts'
 
 type Changes = Map<string, Uint8Array | undefined>
 

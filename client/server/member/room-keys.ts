@@ -30,7 +30,7 @@ import {
   owesStorageCharge,
   type RevocationCause,
 } from '../../../protocol/server/key-holders.ts'
-import type { RoomEpoch } from '../../documents/room-admin.ts'
+import type { RoomEpoch } from './room-log.ts'
 import { type HolderRecord, type Intent, RoomKeyRecords } from './room-key-records.ts'
 import { ROTATIONS_PER_JOB, RoomRotations, type RotationPorts } from './room-rotations.ts'
 

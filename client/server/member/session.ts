@@ -9,10 +9,10 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
 import { getFeatureHost, nowMs, type ReadyRoom, type ReadyWaypost } from '../../core/index.ts'
-import { openRoomLog, type RoomDocumentLog } from '../../documents/room-admin.ts'
 import type { MailStatus } from '../../mail/index.ts'
 import { connectBackend } from './backend-identity.ts'
 import { IdlePool } from './idle-pool.ts'
+import { RoomLog } from './room-log.ts'
 
 /**
  * How long the backend stays in a room after a job. That is long enough for consecutive messages to
@@ -32,7 +32,7 @@ export class BackendSession {
   readonly waypost: ReadyWaypost
   readonly rooms: IdlePool<ReadyRoom>
   /** The documents of rooms, by the name of the room. */
-  readonly documents: IdlePool<RoomDocumentLog>
+  readonly documents: IdlePool<RoomLog>
   #isClosed = false
 
   static async open(host: BackendHost): Promise<BackendSession> {
@@ -51,11 +51,11 @@ export class BackendSession {
       onCloseError: report.failure('leaving a room'),
     })
 
-    this.documents = new IdlePool<RoomDocumentLog>({
+    this.documents = new IdlePool<RoomLog>({
       idleMs: DOCUMENT_IDLE_MS,
-      open: (room) => openRoomLog(waypost, room),
+      open: (room) => RoomLog.open(waypost, room, 'content'),
       isUsable: (log) => !log.hasEnded,
-      close: (log) => log.close(),
+      close: async (log) => log.close(),
       onCloseError: report.failure('closing a document'),
     })
 

@@ -151,6 +151,16 @@ export const imports: Rule = (sources) =>
 const DIVIDED = ['client', 'durable-objects', 'protocol', 'workers']
 const PUBLIC_ENTRY = 'index.ts'
 
+/** The backend builds its own client of a log from these parts, none of which needs a replica. */
+const DOCUMENTS_FOR_SERVER = [
+  'access.ts',
+  'log/connection.ts',
+  'members/membership.ts',
+  'members/roster-changes.ts',
+  'storage/keys.ts',
+  'yjs.ts',
+]
+
 interface Location {
   readonly layer: string
   /**
@@ -215,9 +225,7 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  // The index.ts of documents is an entry point of the package, where this code does not belong.
-  const forServer = ['client/documents/room-admin.ts', 'client/documents/replay.ts']
-  if (from.part === 'server' && forServer.includes(target)) {
+  if (from.part === 'server' && to.part === 'documents' && DOCUMENTS_FOR_SERVER.includes(to.rest)) {
     return undefined
   }
 
