@@ -1,7 +1,9 @@
-// What a mail history needs from its document beyond the public API.
+// What other features need from a document beyond the public API. Only yjs.ts imports Yjs itself.
 
 import type { PrivateDocument } from './api.ts'
 import { getApplicationDocument } from './handles.ts'
+
+export { createAbsolutePositionFromRelativePosition, createRelativePositionFromJSON, createRelativePositionFromTypeIndex, type Doc, encodeStateAsUpdate, type RelativePosition, relativePositionToJSON, type YText } from './yjs.ts'
 
 /**
  * Resolves once the client is ready, `id` is set, and `doc` has everything that this device has

@@ -9,13 +9,17 @@ import * as Y from 'yjs'
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 
-export type { Array as YArray, Map as YMap } from 'yjs'
+export type { Array as YArray, Map as YMap, RelativePosition, Text as YText } from 'yjs'
 export {
   applyUpdate as applyAsEdit,
+  createAbsolutePositionFromRelativePosition,
+  createRelativePositionFromJSON,
+  createRelativePositionFromTypeIndex,
   Doc,
   decodeStateVector,
   encodeStateAsUpdate,
   encodeStateVector,
+  relativePositionToJSON,
 } from 'yjs'
 
 /** How Yjs encodes an update without changes. */

@@ -4,7 +4,7 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
-import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
+import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import {
   listDocuments,
   openPrivateDocument,

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
+import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import {
   listDocuments,
   openDocument,

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { Doc } from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
+import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import {
   dismissDocument,
   type ListedDocument,

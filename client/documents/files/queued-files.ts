@@ -10,35 +10,40 @@
 // behind until we have told the edge. The edge may have some or all of the file, and others may be
 // waiting for it, because its reference travels separately, in an edit or a message.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
-import type {
-  Attachment,
-  AttachmentCallOptions,
-  AttachmentTransferOptions,
-  FileSealer,
-  QueuedFile,
-} from '../attachments/index.ts'
-import {
-  documentIdInKey,
-  type FeatureHost,
-  getFeatureHost,
-  loadCode,
-  QUEUED_FILES_FOLDER,
-  type Storage,
-} from '../core/index.ts'
-import { openTabChannel, withTabLock } from '../core/internals.ts'
-import type { Role } from './api.ts'
-import type { AttachingDocument } from './attachments.ts'
-import {
-  createRetryingTask,
-  isInterruption,
-  QUIET_FAILURES_MAX,
-  REFUSAL_PAUSE_MS,
-} from './retrying-task.ts'
-import { queueFolder } from './storage-keys.ts'
+import { backoffMs } from '../../../protocol/core/base/backoff.ts'
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted, SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { HOUR_MS } from '../../../protocol/core/base/units.ts'
+import { problemError } from '../../../protocol/documents/problems.ts'
+import { type Attachment, type AttachmentCallOptions, type AttachmentTransferOptions, attachFile, attachReference, type FileSealer, type OwningDocument, type QueuedFile, remove, UploadQueue } from '../../attachments/index.ts'
+import { getFeatureHost } from '../../core/index.ts'
+import { withTabLock } from '../../core/internals.ts'
+import type { Replica } from '../replica.ts'
+import { queueFolder } from '../storage/keys.ts'
 
 const ACTIVITY = 'uploading attached files'
+
+/** How long we leave a file alone that the edge has refused, for example because of a quota. */
+const REFUSAL_PAUSE_MS = HOUR_MS
+
+/**
+ * The application is told about an upload that fails more often than this without progress. An
+ * outage causes only one failure, because an attempt counts only if the document was connected when
+ * it began.
+ */
+const QUIET_FAILURES_MAX = 2
+
+const RETRY_BASE_MS = 1_000
+const RETRY_MAX_MS = 60_000
+
+const INTERRUPTIONS: readonly ErrorCode[] = [
+  'edge-unreachable',
+  'timeout',
+  'rate-limited',
+  'aborted',
+  'closed',
+  'signed-out',
+]
 
 interface Stall {
   readonly entryId: string
@@ -47,10 +52,10 @@ interface Stall {
   readonly error: WaypostError | undefined
 }
 
-export const loadAttachments = () => loadCode(() => import('./attachments.ts'))
-
-function queueStorage({ waypost }: FeatureHost): Storage {
-  return getFeatureHost(waypost, 'attachments').storage
+/** True if the work was not refused, but cut short by an outage or by the end of the client. */
+function isInterruption(error: unknown): boolean {
+  const { code, retryAfterMs } = error as WaypostError
+  return INTERRUPTIONS.includes(code) || retryAfterMs !== undefined
 }
 
 /** A quota may come with a time to try again, but that can be a day away, so it counts too. */
@@ -70,39 +75,9 @@ function uploadError(entry: QueuedFile, cause: WaypostError): WaypostError {
   return Object.assign(new WaypostError(cause.code, problem, { cause, hint }), { attachmentId: id })
 }
 
-export async function hasQueuedFiles(host: FeatureHost, documentId: string): Promise<boolean> {
-  const stored = await queueStorage(host).list(queueFolder(documentId), { limit: 1 })
-  return stored.length > 0
-}
-
-/** Loads the code for attachments only if the document has queued files. */
-async function listQueuedFiles(host: FeatureHost, documentId: string): Promise<QueuedFile[]> {
-  if (!(await hasQueuedFiles(host, documentId))) {
-    return []
-  }
-
-  const { UploadQueue } = await loadAttachments()
-  return new UploadQueue(host.waypost, documentId).list()
-}
-
-export async function listDocumentsWithQueuedFiles(host: FeatureHost): Promise<string[]> {
-  const stored = await queueStorage(host).list(QUEUED_FILES_FOLDER)
-  return stored.map(([key]) => documentIdInKey(key))
-}
-
-export async function deleteQueuedFiles(host: FeatureHost, documentId: string): Promise<void> {
-  for (const entry of await listQueuedFiles(host, documentId)) {
-    const { UploadQueue } = await loadAttachments()
-    await new UploadQueue(host.waypost, documentId).remove(entry)
-  }
-}
-
 export class QueuedFiles {
-  readonly #host: FeatureHost
-  readonly #document: AttachingDocument
-  /** Aborted once the document has closed. */
-  readonly #signal: AbortSignal
-  readonly #onChange: () => void
+  readonly #replica: Replica
+  readonly #queue: UploadQueue
   /** Keeps an older reading of the queue from replacing a newer one. */
   readonly #readings = new SerialQueue()
   /** The ids of the queue's entries when we last read it. */
@@ -117,46 +92,32 @@ export class QueuedFiles {
   readonly #uploads = new Map<string, AbortController>()
   #pauseTimer: ReturnType<typeof setTimeout> | undefined
 
-  /** Reads the queue again, and uploads its files if the document is connected. */
-  readonly #requestUpload: () => void
+  /** Runs of `#uploadAll` never overlap. */
+  readonly #runs = new SerialQueue()
+  #failedRunCount = 0
+  #retryTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(
-    host: FeatureHost,
-    document: AttachingDocument,
-    signal: AbortSignal,
-    onChange: () => void,
-  ) {
-    this.#host = host
-    this.#document = document
-    this.#signal = signal
-    this.#onChange = onChange
-    this.#requestUpload = createRetryingTask(host, ACTIVITY, signal, () => this.#uploadAll())
+  constructor(replica: Replica) {
+    this.#replica = replica
+    this.#queue = new UploadQueue(replica.host.waypost, replica.id)
 
-    signal.addEventListener('abort', () => clearTimeout(this.#pauseTimer))
-  }
-
-  /** Resolves when `saved` counts the files that wait on this device, and keeps uploading them. */
-  start(): Promise<void> {
-    const document = this.#document
-    let connectedRole: Role | undefined
+    const findConnectedRole = () => (replica.status.isSynced ? replica.status.role : undefined)
+    let connectedRole = findConnectedRole()
 
     // A reconnection or a new role may be what the files have been waiting for.
-    document.on('status', () => {
+    replica.events.add('status', () => {
       const roleBefore = connectedRole
-      connectedRole = document.synced ? document.role : undefined
+      connectedRole = findConnectedRole()
 
       if (connectedRole !== undefined && connectedRole !== roleBefore) {
         this.#requestUpload()
       }
     })
 
-    const channel = this.#openChannel()
-    channel?.addEventListener('message', () => {
-      this.#read().catch(this.#host.report.failure(ACTIVITY))
+    replica.signal.addEventListener('abort', () => {
+      clearTimeout(this.#pauseTimer)
+      clearTimeout(this.#retryTimer)
     })
-    this.#signal.addEventListener('abort', () => channel?.close())
-
-    return this.#read()
   }
 
   retryRefused(): void {
@@ -165,29 +126,11 @@ export class QueuedFiles {
     }
   }
 
-  // ---- other tabs -------------------------------------------------------------------------------
-
-  /** The listeners of all tabs hear this, including our own. */
-  #announceChange(): void {
-    const channel = this.#openChannel()
-    channel?.postMessage('')
-    channel?.close()
-  }
-
-  #openChannel(): BroadcastChannel | undefined {
-    const { network, id } = this.#host.self
-    return openTabChannel(`waypost queued files ${network} ${id} ${this.#document.id}`)
-  }
-
   // ---- state ------------------------------------------------------------------------------------
-
-  get isEmpty(): boolean {
-    return this.#entryIds.length === 0
-  }
 
   /** True if there are files, and none of them is worth waiting for. */
   get areAllRefused(): boolean {
-    return !this.isEmpty && this.#entryIds.every((id) => this.#refusals.has(id))
+    return this.#entryIds.length > 0 && this.#entryIds.every((id) => this.#refusals.has(id))
   }
 
   get error(): WaypostError | undefined {
@@ -201,15 +144,23 @@ export class QueuedFiles {
   }
 
   get #isWriter(): boolean {
-    const { role } = this.#document
+    const { role } = this.#replica.status
     return role !== undefined && role !== 'read'
   }
 
-  /** Finds out which files are waiting. This needs no further code, so opening can wait for it. */
-  #read(): Promise<void> {
+  #reportChange(): void {
+    const { local, events } = this.#replica
+
+    local.hasQueuedFiles = this.#entryIds.length > 0
+    local.onChange()
+    events.emit('status')
+  }
+
+  /** Finds out which files are waiting. */
+  refresh(): Promise<void> {
     return this.#readings.run(async () => {
-      const folder = queueFolder(this.#document.id)
-      const stored = await queueStorage(this.#host).list(folder)
+      const folder = queueFolder(this.#replica.id)
+      const stored = await getFeatureHost(this.#replica.host.waypost, 'attachments').storage.list(folder)
       const knownIds = this.#entryIds
       this.#entryIds = stored.map(([key]) => key.slice(folder.length))
 
@@ -234,16 +185,15 @@ export class QueuedFiles {
         this.#stall = undefined
       }
 
-      this.#onChange()
+      this.#reportChange()
     })
   }
 
   // ---- the application's calls ------------------------------------------------------------------
 
   async attach(file: Blob | Attachment, options?: AttachmentTransferOptions): Promise<Attachment> {
-    const { attachFile, attachReference, toOwningDocument } = await loadAttachments()
-    const { waypost, self } = this.#host
-    const owner = toOwningDocument(this.#document)
+    const { waypost, self } = this.#replica.host
+    const owner = this.#owner
 
     if (!(file instanceof Blob)) {
       const entry = await this.#findEntry(file)
@@ -257,15 +207,14 @@ export class QueuedFiles {
     }
 
     // A temporary identity stores nothing on disk, and a former member could never upload the file.
-    const canQueue = self.isPersistent && this.#document.role !== undefined
+    const canQueue = self.isPersistent && this.#replica.status.role !== undefined
     const enqueue = (sealer: FileSealer, signal: AbortSignal) => this.#enqueue(sealer, signal)
     return attachFile(waypost, file, options, owner, canQueue ? enqueue : undefined)
   }
 
   async detach(attachment: Attachment, options?: AttachmentCallOptions): Promise<void> {
-    const { remove, toOwningDocument } = await loadAttachments()
-    const { waypost } = this.#host
-    const owner = toOwningDocument(this.#document)
+    const { waypost } = this.#replica.host
+    const owner = this.#owner
 
     const entry = await this.#findEntry(attachment)
     if (entry === undefined) {
@@ -283,16 +232,16 @@ export class QueuedFiles {
     // This takes no lock, because an upload holds it while it waits for the end of the outage.
     const detachLater = () => this.#markDetached(entry)
 
-    const isOfflineWriter = !this.#document.synced && this.#isWriter
+    const isOfflineWriter = !this.#replica.status.isSynced && this.#isWriter
     const asWriter = isOfflineWriter ? detachLater : detachNow
 
     await remove(waypost, attachment, options, { ...owner, asWriter })
-    await this.#read()
+    await this.refresh()
   }
 
   /** Deletes all queued files, and has the edge told about them later if that is possible. */
   async discard(): Promise<void> {
-    for (const entry of await listQueuedFiles(this.#host, this.#document.id)) {
+    for (const entry of await this.#queue.list()) {
       // The application must have a way out of an error that never ends.
       const error = this.#refusals.get(entry.id) ?? this.#findStall(entry)?.error
       const hasFailedToDetach = entry.isDetached && error !== undefined
@@ -302,12 +251,15 @@ export class QueuedFiles {
     }
   }
 
+  /** Deletes all queued files of a document that is being erased. */
+  async deleteAll(): Promise<void> {
+    for (const entry of await this.#queue.list()) {
+      await this.#queue.remove(entry)
+    }
+  }
+
   /** Resolves when the edge has the files that are waiting now, and rejects if it refuses one. */
   async flush(signal: AbortSignal): Promise<void> {
-    if (this.isEmpty) {
-      return
-    }
-
     await orAborted(this.#uploadEach(), signal)
     if (this.error !== undefined) {
       throw this.error
@@ -315,8 +267,7 @@ export class QueuedFiles {
   }
 
   async #enqueue(sealer: FileSealer, signal: AbortSignal): Promise<Attachment> {
-    const queue = await this.#openQueue()
-    const entry = await queue.add(sealer)
+    const entry = await this.#queue.add(sealer)
 
     await this.#readings.run(async () => {
       this.#entryIds = [...this.#entryIds, entry.id]
@@ -324,65 +275,87 @@ export class QueuedFiles {
 
     // The call has rejected meanwhile, so nobody would ever get the file's reference.
     if (signal.aborted) {
-      await queue.remove(entry)
+      await this.#queue.remove(entry)
     }
 
-    this.#onChange()
-    this.#announceChange()
+    this.#reportChange()
+    this.#replica.local.tellTabs('files changed')
     this.#requestUpload()
     return entry.attachment
   }
 
   async #markDetached(entry: QueuedFile): Promise<void> {
-    const queue = await this.#openQueue()
-    await queue.evictFromCache(entry)
-    await queue.markDetached(entry)
-    this.#announceChange()
+    await this.#queue.evictFromCache(entry)
+    await this.#queue.markDetached(entry)
+    this.#replica.local.tellTabs('files changed')
   }
 
   async #removeForGood(entry: QueuedFile): Promise<void> {
-    const queue = await this.#openQueue()
-    await queue.evictFromCache(entry)
+    await this.#queue.evictFromCache(entry)
     await this.#remove(entry)
   }
 
   async #remove(entry: QueuedFile): Promise<void> {
-    const queue = await this.#openQueue()
-    await queue.remove(entry)
-    this.#announceChange()
+    await this.#queue.remove(entry)
+    this.#replica.local.tellTabs('files changed')
   }
 
   /** The attachment comes from the application, and has not been validated yet. */
   async #findEntry(attachment: Attachment | undefined): Promise<QueuedFile | undefined> {
-    if (attachment?.document !== this.#document.id) {
+    if (attachment?.document !== this.#replica.id) {
       return undefined
     }
 
-    const entries = await listQueuedFiles(this.#host, this.#document.id)
+    const entries = await this.#queue.list()
     return entries.find((entry) => entry.attachment.id === attachment.id)
   }
 
   // ---- uploading --------------------------------------------------------------------------------
 
-  async #uploadAll(): Promise<void> {
-    await this.#read()
+  /** Reads the queue again, and uploads its files if the document is connected. */
+  readonly #requestUpload = (): void => {
+    const isAnotherWaiting = this.#runs.size > 1
+    if (!isAnotherWaiting) {
+      void this.#runs.run(() => this.#uploadAll())
+    }
+  }
 
-    if (this.#document.synced && !this.isEmpty) {
-      await this.#uploadEach()
+  /** Tries again later if it fails. */
+  async #uploadAll(): Promise<void> {
+    const { host, signal } = this.#replica
+    clearTimeout(this.#retryTimer)
+
+    try {
+      signal.throwIfAborted()
+      await this.refresh()
+
+      if (this.#replica.status.isSynced && this.#entryIds.length > 0) {
+        await this.#uploadEach()
+      }
+      this.#failedRunCount = 0
+    } catch (error) {
+      if (signal.aborted) {
+        return
+      }
+      if (!isInterruption(error)) {
+        host.report.failure(ACTIVITY)(error)
+      }
+
+      const delayMs = backoffMs(this.#failedRunCount, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
+      this.#failedRunCount += 1
+      this.#retryTimer = setTimeout(this.#requestUpload, delayMs)
     }
   }
 
   /** Rejects during an outage, but only records a refusal, so that the other files get a turn. */
   async #uploadEach(): Promise<void> {
-    const queue = await this.#openQueue()
-
-    for (const entry of await queue.list()) {
+    for (const entry of await this.#queue.list()) {
       this.#uploadCount += 1
 
       try {
-        await this.#withLock(entry, this.#signal, (signal) => this.#upload(entry, signal))
+        await this.#withLock(entry, this.#replica.signal, (signal) => this.#upload(entry, signal))
       } catch (error) {
-        this.#signal.throwIfAborted()
+        this.#replica.signal.throwIfAborted()
 
         if (!isRefusal(error)) {
           this.#recordInterruption(entry, error)
@@ -395,12 +368,12 @@ export class QueuedFiles {
       }
     }
 
-    await this.#read()
+    await this.refresh()
   }
 
   async #upload(entry: QueuedFile, signal: AbortSignal): Promise<void> {
     // While we waited for the lock, the file may have been uploaded or detached.
-    await this.#read()
+    await this.refresh()
     if (!this.#entryIds.includes(entry.id)) {
       return
     }
@@ -413,7 +386,7 @@ export class QueuedFiles {
       await this.#remove(entry)
     } catch (error) {
       // The upload of a file that has been detached meanwhile is meant to fail.
-      await this.#read()
+      await this.refresh()
       if (this.#entryIds.includes(entry.id)) {
         throw error
       }
@@ -423,18 +396,16 @@ export class QueuedFiles {
   }
 
   async #send(entry: QueuedFile, signal: AbortSignal): Promise<void> {
-    const { remove, toOwningDocument } = await loadAttachments()
-    const owner = toOwningDocument(this.#document)
+    const owner = this.#owner
 
     if (entry.isDetached) {
-      return remove(this.#host.waypost, entry.attachment, { signal }, owner)
+      return remove(this.#replica.host.waypost, entry.attachment, { signal }, owner)
     }
 
-    const queue = await this.#openQueue()
-    await queue.upload(entry, owner, signal, () => {
+    await this.#queue.upload(entry, owner, signal, () => {
       if (this.#stall !== undefined) {
         this.#stall = undefined
-        this.#onChange()
+        this.#reportChange()
       }
     })
   }
@@ -450,7 +421,7 @@ export class QueuedFiles {
     const error = earlier?.error ?? (mustReport ? uploadError(entry, cause) : undefined)
 
     this.#stall = { entryId: entry.id, failureCount, error }
-    this.#onChange()
+    this.#reportChange()
   }
 
   #recordRefusal(entry: QueuedFile, cause: WaypostError): void {
@@ -472,11 +443,34 @@ export class QueuedFiles {
     signal: AbortSignal,
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
-    return withTabLock(this.#host, `${ACTIVITY} ${entry.attachment.id}`, signal, work)
+    return withTabLock(this.#replica.host, `${ACTIVITY} ${entry.attachment.id}`, signal, work)
   }
 
-  async #openQueue() {
-    const { UploadQueue } = await loadAttachments()
-    return new UploadQueue(this.#host.waypost, this.#document.id)
+  /** What the attachments feature needs from this document. */
+  get #owner(): OwningDocument {
+    const replica = this.#replica
+
+    return {
+      id: replica.id,
+      room: replica.members.room?.name,
+    async asWriter(signal, send) {
+      if (replica.status.role === 'read') {
+        throw problemError('read-only')
+      }
+
+      try {
+        await send(replica.members.self.accessKey)
+      } catch (error) {
+        if (!(error instanceof WaypostError) || error.code !== 'not-allowed') {
+          throw error
+        }
+
+        // The edge may not know a new document yet, or our key may just have been rotated. Syncing
+        // fixes both, and otherwise rejects with the real cause, such as `removed`.
+        await replica.syncEdits({ signal })
+        await send(replica.members.self.accessKey)
+      }
+    },
   }
+}
 }

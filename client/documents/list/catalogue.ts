@@ -1,53 +1,106 @@
-// Loads, updates and syncs the *catalogue*, the private document that lists all of an identity's
-// other documents. Being a document, it reaches the identity's other devices too.
+// Loads, updates and syncs the catalogue. Being a document, it reaches the identity's other devices.
 //
-// It is updated from two sources. Opening a document stores a *note* on the device
-// (catalogue-notes.ts). And when another user adds this one to a document, the edge delivers a
-// *share* (shares.ts). Such a document is listed, but not downloaded until the user opens it, so
-// other users cannot use up this device's storage or bandwidth.
+// It is updated from two sources: the notes of this device, and the shares that the edge delivers
+// on its socket. A shared document is listed, but not downloaded until the user opens it, so other
+// users cannot use up this device's storage or bandwidth. A share is spent once its document has
+// been opened or deleted. We then keep its name and its sender, and delete the share.
 //
-// The catalogue has one *item* for each document. A share is *spent* once its document has been
-// opened or deleted. We then keep its *details* (the name and the sender), and delete the share.
+// An item stays in the catalogue when the user loses its document, and is then one or more of:
+//
+//   removed  the user is no longer a member
+//   deleted  one of the user's devices has reported that an admin deleted the document
+//   erased   it is deleted, and this device has no copy of it
 
-import * as Y from 'yjs'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { HISTORY_DAYS } from '../../protocol/documents/background-round.ts'
-import { wallClockMs } from '../core/index.ts'
-import type { DocumentAccess } from './access-types.ts'
-import { buildListing, type DocumentListing } from './catalogue-contents.ts'
-import {
-  type CatalogueItem,
-  displayName,
-  getItems,
-  getShareDetails,
-  isInherited,
-} from './catalogue-items.ts'
-import { listStoredNotes, type StoredNote } from './catalogue-notes.ts'
-import { derivePrivateAccess } from './document-access.ts'
-import { inherit } from './inheritance.ts'
-import type { OpenDocuments } from './open-documents.ts'
-import type { Replica } from './replica.ts'
-import { NO_SCHEMA } from './replica-options.ts'
-import { runSync } from './run-sync.ts'
-import { deleteShare, ShareInbox } from './shares.ts'
-import type { SyncedDocument } from './synced-document.ts'
+import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
+import { open } from '../../../protocol/core/crypto/hpke.ts'
+import { HISTORY_DAYS } from '../../../protocol/documents/background-round.ts'
+import { UNDELETE_PERIOD_MS } from '../../../protocol/documents/limits.ts'
+import { SHARE, type Share, shareContext, shareKey } from '../../../protocol/documents/shares.ts'
+import type { SyncStatus } from '../../../protocol/documents/sync-types.ts'
+import { loadCode, wallClockMs } from '../../core/index.ts'
+import { getReplacement } from '../../core/internals.ts'
+import { deriveSealingKeyPair, requestDirectory } from '../../users/index.ts'
+import { derivePrivateAccess } from '../access.ts'
+import type { OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
+import { hasCopy } from '../storage/erasures.ts'
+import { FOLDERS } from '../storage/keys.ts'
+import type { Doc, YMap } from '../yjs.ts'
+import type { CatalogueItem, CatalogueNote, DocumentOrigin } from './notes.ts'
+
+/** Where the decrypted shares are stored, so that they are listed offline too. */
+const SHARES_KEY = 'shares'
+
+export interface ReceivedShare {
+  readonly document: string
+  readonly name?: string
+  readonly sharedBy: string
+  readonly atMs: number
+}
+
+/** The maps are keyed by document id. */
+interface DocumentListing {
+  /** The documents that the user still has. */
+  readonly items: Map<string, CatalogueItem>
+  /** The first share of each document that the user has yet to open. */
+  readonly pendingShares: ReadonlyMap<string, ReceivedShare>
+  /** The shares of documents that the user has opened, or that have been deleted since. */
+  readonly spentShares: readonly ReceivedShare[]
+  /** The documents that are reported as deleted, and of which this device has no copy. */
+  readonly erasedIds: ReadonlySet<string>
+  /** Those of the erased documents that an admin may still be able to undelete. */
+  readonly recentlyDeleted: ReadonlyMap<string, CatalogueItem>
+  /** The names of the documents that the user opens by name. */
+  readonly namesById: ReadonlyMap<string, string | undefined>
+}
 
 export interface CatalogueContents extends DocumentListing {
   /** True once the catalogue of the identity that this one has replaced has been copied into it. */
   readonly isInherited: boolean
-  /** Undefined if the catalogue was read without a connection to the edge. */
-  readonly status: ConnectionStatus | undefined
-}
-
-interface ConnectionStatus {
-  /** True if we have everything that the edge has stored. */
-  readonly isDownloaded: boolean
-  /** True if the edge has all of our changes. */
-  readonly isUploaded: boolean
+  readonly status: SyncStatus
   /** True if the catalogue is downloaded, or if we know why it cannot be. */
   readonly hasEdgeAnswered: boolean
-  readonly error: WaypostError | undefined
 }
+
+// ---- the layout ---------------------------------------------------------------------------------
+
+export function getItems(catalogue: Doc): YMap<CatalogueItem> {
+  return catalogue.getMap('documents')
+}
+
+/**
+ * These details fill in what an item lacks. They have a map of their own, so that another device's
+ * concurrent change to the item cannot overwrite them.
+ */
+export function getShareDetails(catalogue: Doc): YMap<Pick<CatalogueItem, 'name' | 'sharedBy'>> {
+  return catalogue.getMap('origins')
+}
+
+/**
+ * A user who replaces their identity gets a new catalogue. Returns true once a device has copied
+ * the old one into it.
+ */
+export function isInherited(catalogue: Doc): boolean {
+  return catalogue.getMap('flags').has('isInherited')
+}
+
+export function markInherited(catalogue: Doc): void {
+  catalogue.getMap('flags').set('isInherited', true)
+}
+
+export function displayName({ name, invitedTo }: DocumentOrigin): string | undefined {
+  return name ?? invitedTo
+}
+
+/** True for a document that the user opens by its name alone. */
+export function isOpenedByName({ name, sharedBy, isRemoved }: CatalogueItem): boolean {
+  return name !== undefined && sharedBy === undefined && !isRemoved
+}
+
+// ---- reading and syncing ------------------------------------------------------------------------
 
 /** Resolves to this device's copy of the catalogue, without contacting the edge. */
 export async function readStoredCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
@@ -66,9 +119,7 @@ export async function syncCatalogue(
   }
 
   const catalogue = await loadWithNotes(documents)
-  return runSync(documents, catalogue.access, catalogue.replica, { timeoutMs }, (connection) =>
-    catalogue.tidyAndList(connection),
-  )
+  return runSync(documents, catalogue.replica, { timeoutMs }, () => catalogue.tidyAndList())
 }
 
 async function loadWithNotes(documents: OpenDocuments): Promise<Catalogue> {
@@ -93,48 +144,60 @@ export function listedName({ items }: CatalogueContents, id: string): string {
   return displayName(items.get(id) ?? {}) ?? ''
 }
 
+/**
+ * Given another peer as `recipient`, withdraws the share that this user has sent to it. Without
+ * one, deletes all shares of the document that this identity has received.
+ */
+export async function deleteShare(
+  { host, edge }: OpenDocuments,
+  document: string,
+  recipient = host.self.id,
+) {
+  const path = `v1/documents/${document}/shares/${recipient}`
+  await requestDirectory(edge, path, { method: 'DELETE' })
+}
+
 export class Catalogue {
-  readonly access: DocumentAccess
-  /** Holds the catalogue's Y.Doc, and stores its changes on this device. */
   readonly replica: Replica
-  readonly inbox: ShareInbox
+  /** Called when a share arrives or is deleted. */
+  onSharesChange = (): void => {}
+
   readonly #documents: OpenDocuments
+  readonly #sharesByKey = new Map<string, Share>()
   /** The shares that we have asked the edge to delete, so that we ask only once. */
   readonly #requestedDeletions = new Set<string>()
 
   static async load(documents: OpenDocuments): Promise<Catalogue> {
     const access = await derivePrivateAccess(documents.host, 'catalogue')
-    const inbox = new ShareInbox(documents)
-    const options = { doc: new Y.Doc(), schema: NO_SCHEMA }
-    const replica = await documents.load(access, options, inbox.intercept)
+    const replica = await documents.load(access, {
+      shares: {
+        onConnecting: () => catalogue.#sharesByKey.clear(),
+        onShare: (payload) => catalogue.#receiveShare(payload),
+      },
+    })
 
-    return new Catalogue(documents, access, replica, inbox)
+    const catalogue: Catalogue = new Catalogue(documents, replica)
+    return catalogue
   }
 
-  private constructor(
-    documents: OpenDocuments,
-    access: DocumentAccess,
-    replica: Replica,
-    inbox: ShareInbox,
-  ) {
+  private constructor(documents: OpenDocuments, replica: Replica) {
     this.#documents = documents
-    this.access = access
     this.replica = replica
-    this.inbox = inbox
   }
 
   /** Moves this device's notes into the catalogue. */
   async mergeNotes(): Promise<void> {
     const { storage } = this.#documents.host
-    const { doc, storedCopy } = this.replica
-    const items = getItems(doc)
-    const notes = await listStoredNotes(storage)
+    const { copy } = this.replica.local
+    const items = getItems(this.replica.doc)
+    const notes = await storage.list(FOLDERS.opened)
 
     // Each item is written once, however many notes it has, to keep the catalogue's log short.
     const changedItems = new Map<string, CatalogueItem>()
-    for (const note of notes) {
-      const oldItem = changedItems.get(note.documentId) ?? items.get(note.documentId)
-      changedItems.set(note.documentId, applyNote(oldItem, note))
+    for (const [key, bytes] of notes) {
+      const [_folder, id = '', day] = key.split('/')
+      const note = decodeCbor(bytes)[0] as CatalogueNote
+      changedItems.set(id, applyNote(changedItems.get(id) ?? items.get(id), note, Number(day)))
     }
 
     for (const [id, item] of changedItems) {
@@ -142,53 +205,114 @@ export class Catalogue {
     }
 
     // The notes may be deleted only once the catalogue that contains them is on disk.
-    await storedCopy.commit()
+    await copy.commit()
 
-    if (storedCopy.isStored && notes.length > 0) {
-      await storage.commit(new Map(notes.map(({ key }) => [key, undefined])))
+    if (copy.isStored && notes.length > 0) {
+      await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
     }
   }
 
-  /**
-   * Brings the catalogue in line with the shares, deletes the spent ones, and resolves to what it
-   * then lists. Pass its connection to the edge if it has one.
-   */
-  async tidyAndList(connection?: SyncedDocument): Promise<CatalogueContents> {
-    const { doc } = this.replica
+  /** Brings the catalogue in line with the shares, deletes the spent ones, and lists it. */
+  async tidyAndList(): Promise<CatalogueContents> {
+    const { replica } = this
+    const { doc, host } = replica
 
     // If this identity has replaced another, it takes over that one's list.
-    if (connection?.synced) {
-      await inherit(this.#documents, this.replica)
+    if (replica.status.isSynced && (isInherited(doc) || getReplacement(host).former.length > 0)) {
+      const { inherit } = await loadCode(() => import('./inheritance.ts'))
+      await inherit(this.#documents, replica)
     }
 
-    const shares = await this.inbox.read({ isSynced: connection?.synced ?? false })
+    const shares = await this.#readShares()
     const allItems = new Map(getItems(doc))
     const erasedIds = await this.#findErasedIds(allItems)
-    const listing = buildListing({ allItems, shares, erasedIds, dateMs: wallClockMs() })
+    const listing = buildListing(allItems, shares, erasedIds)
 
     // We delete a share only when the edge has the item and the details that replace it. Details
     // that we copy below are not at the edge yet, so their share waits for a later call.
-    if (connection?.synced && connection.saved === 'edge') {
+    if (replica.status.isSynced && replica.local.saved === 'edge') {
       this.#deleteSpentShares(listing)
     }
 
     this.#copyShareDetails(listing)
 
-    const items = withShareDetails(listing, doc)
-    const status = connection && describeConnection(connection)
-    return { ...listing, items, isInherited: isInherited(doc), status }
+    // A document's share fills in a missing name or sender.
+    const details = getShareDetails(doc)
+    const items = new Map([...listing.items].map(([id, item]) => [id, { ...details.get(id), ...item }]))
+
+    const { status } = replica
+    const hasEdgeAnswered = status.isSynced || status.problem !== undefined
+    return { ...listing, items, isInherited: isInherited(doc), status, hasEdgeAnswered }
   }
 
   /** Finds the documents that are reported as deleted, and of which this device has no copy. */
   async #findErasedIds(items: ReadonlyMap<string, CatalogueItem>): Promise<Set<string>> {
     const erasedIds = new Set<string>()
     for (const [id, { isDeleted }] of items) {
-      if (isDeleted && !(await this.#documents.erasures.hasCopy(id))) {
+      if (isDeleted && !(await hasCopy(this.replica.host, id))) {
         erasedIds.add(id)
       }
     }
 
     return erasedIds
+  }
+
+  #receiveShare(payload: Uint8Array): void {
+    const share = tryDecode(SHARE, payload)
+    if (share === undefined) {
+      return
+    }
+
+      // The edge announces a deletion as a share without content.
+      if (share.sealed.length > 0) {
+        this.#sharesByKey.set(shareKey(share), share)
+      } else {
+        this.#sharesByKey.delete(shareKey(share))
+      }
+
+    this.onSharesChange()
+  }
+
+  /**
+   * Resolves to the shares, oldest first. Once the catalogue is synced, the socket has delivered all
+   * of them, so we decrypt their names and update the stored list. Until then, we return that list.
+   */
+  async #readShares(): Promise<ReceivedShare[]> {
+    const { isSynced } = this.replica.status
+    const { storage, suite } = this.replica.host
+    const encryptedShares = [...this.#sharesByKey.values()].sort((a, b) => a.atMs - b.atMs)
+    const bytes = await storage.get(SHARES_KEY)
+    const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
+
+    if (!isSynced) {
+      return stored
+    }
+
+    const keys = lazy(() => deriveSealingKeyPair(this.replica.host))
+    const shares: ReceivedShare[] = []
+
+    for (const { document, sender, atMs, sealed } of encryptedShares) {
+      const alreadyDecrypted = stored.find(
+        (share) => share.document === document && share.atMs === atMs && share.sharedBy === sender,
+      )
+      if (alreadyDecrypted !== undefined) {
+        shares.push(alreadyDecrypted)
+        continue
+      }
+
+      // A share that does not decrypt is listed without a name, so that the user can dismiss it.
+      const name = await open(suite, await keys(), sealed, shareContext(document))
+      const share = { document, sharedBy: sender, atMs }
+      shares.push(name?.length ? { ...share, name: new TextDecoder().decode(name) } : share)
+    }
+
+    // The loop has reused the objects in `stored`, so any other object is a new share.
+    const hasNewShare = shares.some((share) => !stored.includes(share))
+    if (hasNewShare || shares.length !== stored.length) {
+      await storage.commit(new Map([[SHARES_KEY, encodeCbor(shares, 'shares')]]))
+    }
+
+    return shares
   }
 
   /** True if the user has opened a document, but only its share knows its name and its sender. */
@@ -222,13 +346,7 @@ export class Catalogue {
   }
 }
 
-/** Returns the listed items, and fills in a missing name or sender from the document's share. */
-function withShareDetails({ items }: DocumentListing, doc: Y.Doc): Map<string, CatalogueItem> {
-  const shareDetails = getShareDetails(doc)
-  return new Map([...items].map(([id, item]) => [id, { ...shareDetails.get(id), ...item }]))
-}
-
-function applyNote(oldItem: CatalogueItem | undefined, { note, day }: StoredNote): CatalogueItem {
+function applyNote(oldItem: CatalogueItem | undefined, note: CatalogueNote, day: number): CatalogueItem {
   const days = [...new Set([...(oldItem?.days ?? []), day])]
     .sort((a, b) => a - b)
     .slice(-HISTORY_DAYS)
@@ -239,11 +357,104 @@ function applyNote(oldItem: CatalogueItem | undefined, { note, day }: StoredNote
   return deletedAtMs === undefined ? item : { ...item, deletedAtMs }
 }
 
-function describeConnection({ synced, saved, error, problem }: SyncedDocument): ConnectionStatus {
-  return {
-    isDownloaded: synced,
-    isUploaded: saved === 'edge',
-    hasEdgeAnswered: synced || problem !== undefined,
-    error,
+// ---- what it lists ------------------------------------------------------------------------------
+
+/** `shares` are oldest first. */
+function buildListing(allItems: ReadonlyMap<string, CatalogueItem>, shares: readonly ReceivedShare[], erasedIds: ReadonlySet<string>): DocumentListing {
+  const items = new Map<string, CatalogueItem>()
+  const erasedItems = new Map<string, CatalogueItem>()
+  const namesById = new Map<string, string | undefined>()
+
+  for (const [id, item] of allItems) {
+    // A report of a deletion is no proof. The document stays listed and keeps syncing, until we
+    // have verified the deletion and erased our copy.
+    const staysListed = item.isDeleted || !item.isRemoved
+
+    if (erasedIds.has(id)) {
+      erasedItems.set(id, item)
+    } else if (staysListed) {
+      items.set(id, item)
+    }
+
+    if (isOpenedByName(item)) {
+      namesById.set(id, item.name)
+    }
+  }
+
+  const pendingShares = new Map<string, ReceivedShare>()
+  const spentShares: ReceivedShare[] = []
+
+  for (const share of shares) {
+    const id = share.document
+
+    // A share that is newer than a deletion shows that the document has been undeleted. If there
+    // was no deletion, every share counts as newer.
+    const deletedAtMs = erasedItems.get(id)?.deletedAtMs ?? 0
+    const isPending = !items.has(id) && share.atMs > deletedAtMs
+
+    if (!isPending) {
+      spentShares.push(share)
+    } else if (!pendingShares.has(id)) {
+      pendingShares.set(id, share)
+    }
+  }
+
+  // An erased document with a pending share has already been undeleted.
+  const recentlyDeleted = new Map(
+    [...erasedItems].filter(([id, item]) => !pendingShares.has(id) && mayUndelete(item)),
+  )
+
+  return { items, pendingShares, spentShares, erasedIds, recentlyDeleted, namesById }
+}
+
+function mayUndelete({ deletedAtMs = 0, isRemoved }: CatalogueItem): boolean {
+  return !isRemoved && wallClockMs() < deletedAtMs + UNDELETE_PERIOD_MS
+}
+
+// ---- syncing a document that the application has not opened -------------------------------------
+
+interface SyncLimits {
+  readonly timeoutMs: number
+  /**
+   * Renews the timeout for as long as content keeps arriving. Otherwise the next attempt would have
+   * to download a large snapshot from its beginning again.
+   */
+  readonly waitsForDownload?: boolean
+}
+
+/**
+ * Keeps a replica connected until it is fully synced, cannot sync, or the time is up. It then calls
+ * `inspect`, and closes the replica.
+ */
+export async function runSync<Result>(documents: OpenDocuments, replica: Replica, limits: SyncLimits, inspect: () => Promise<Result>): Promise<Result> {
+  try {
+    await documents.connect(replica, { timeoutMs: limits.timeoutMs })
+    await waitUntilDone(replica, limits)
+  } catch (error) {
+    // The next background sync tries again.
+    documents.host.report.failure('syncing in the background')(error)
+  }
+
+  return inspect().finally(() => replica.close())
+}
+
+/** Rejects after the timeout, unless `waitsForDownload` or the upload of a file renews it. */
+async function waitUntilDone(replica: Replica, { timeoutMs, waitsForDownload }: SyncLimits): Promise<void> {
+  const getProgress = () => replica.connection?.progress ?? 0
+  const isDone = () => replica.status.syncError || (replica.status.isSynced && replica.hasNothingToUpload)
+
+  for (;;) {
+    const progressBefore = getProgress()
+
+    try {
+      return await replica.until('sync', isDone, { timeoutMs })
+    } catch (error) {
+      const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+      const isDownloading = !replica.status.isSynced && getProgress() > progressBefore
+      const isProgressing = (waitsForDownload && isDownloading) || replica.files?.isUploading
+      if (!isTimeout || !isProgressing) {
+        throw error
+      }
+    }
   }
 }

@@ -1,58 +1,48 @@
-// Copies the catalogues of an identity's predecessors into its own. Each device makes the copy
-// once, because its version of an old catalogue may list documents that no other device knows.
+// What an identity inherits from its predecessors, which are the identities that the user has
+// replaced. Each device copies their catalogues into the new one once, because its version of an
+// old catalogue may list documents that no other device knows.
 //
-// The *catalogue* is the private document that lists all of the user's other documents. A
-// *predecessor* is an identity that the user has replaced, as when its key was stolen.
+// A document's id is derived from its name and from the identity that created it, so the new
+// identity must look up the ids of the inherited documents in the catalogue.
 
-import * as Y from 'yjs'
-import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
-import type { FeatureHost } from '../core/index.ts'
-import { getReplacement, type Identity } from '../core/internals.ts'
-import {
-  getItems,
-  getShareDetails,
-  isInherited,
-  isOpenedByName,
-  markInherited,
-} from './catalogue-items.ts'
-import { deriveMemberKeys } from './document-access.ts'
-import type { OpenDocuments } from './open-documents.ts'
-import type { Replica } from './replica.ts'
-import { NO_SCHEMA } from './replica-options.ts'
-import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { CATALOGUE_SALT, documentId } from '../../../protocol/documents/crypto/document-id.ts'
+import type { FeatureHost } from '../../core/index.ts'
+import { getReplacement, type Identity } from '../../core/internals.ts'
+import { getUsers } from '../../users/index.ts'
+import { type DocumentAccess, deriveMemberAccess, deriveMemberKeys } from '../access.ts'
+import { parseId } from '../document-url.ts'
+import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
+import { FOLDERS, MARK } from '../storage/keys.ts'
+import type { Doc } from '../yjs.ts'
+import { type CatalogueContents, getItems, getShareDetails, isInherited, isOpenedByName, markInherited, notSyncedError, readStoredCatalogue, syncCatalogue } from './catalogue.ts'
+
+/** Followed by a peer id. Marks that this device has copied its version of the old catalogues. */
+const HAS_INHERITED = 'inherited/'
+
+/** Followed by a peer id. Marks that this device has received the inherited names from the edge. */
+const HAS_SYNCED_NAMES = 'names/'
+
+/** How long a device's first `openPrivateDocument` waits for the inherited names. */
+const NAMES_WAIT_MS = 10_000
 
 /**
  * Makes the predecessors' documents available on this device. Call this only while the catalogue is
  * synced, so that it cannot overwrite what other devices have recorded.
  */
 export async function inherit(documents: OpenDocuments, catalogue: Replica): Promise<void> {
-  // The catalogue may already contain a copy that another of the user's devices has made.
-  if (isInherited(catalogue.doc)) {
-    await enableNameLookup(documents.host)
-  }
-
-  await copyPredecessorCatalogues(documents, catalogue)
-}
-
-/**
- * A document's id is normally derived from the identity and its name, but an inherited one keeps
- * its old id. This mark makes `openPrivateDocument()` look names up in the catalogue, even on a
- * device that has never had a predecessor's keys.
- */
-async function enableNameLookup({ storage, self }: FeatureHost): Promise<void> {
-  const markKey = SUCCESSOR_MARKS.isSuccessor + self.id
-  if (!(await storage.get(markKey))) {
-    await storage.commit(new Map([[markKey, MARK]]))
-  }
-}
-
-async function copyPredecessorCatalogues(
-  documents: OpenDocuments,
-  catalogue: Replica,
-): Promise<void> {
   const { host } = documents
+
+  // The catalogue may already contain a copy that another of the user's devices has made. This mark
+  // makes `openPrivateDocument()` look names up, even if we have never had a predecessor's keys.
+  const successorKey = FOLDERS.successor + host.self.id
+  if (isInherited(catalogue.doc) && !(await host.storage.get(successorKey))) {
+    await host.storage.commit(new Map([[successorKey, MARK]]))
+  }
+
   const predecessors = getReplacement(host).former
-  const markKey = SUCCESSOR_MARKS.hasInherited + host.self.id
+  const markKey = HAS_INHERITED + host.self.id
   if (predecessors.length === 0 || (await host.storage.get(markKey))) {
     return
   }
@@ -62,10 +52,10 @@ async function copyPredecessorCatalogues(
   }
 
   markInherited(catalogue.doc)
-  await catalogue.storedCopy.commit()
+  await catalogue.local.copy.commit()
 
   // If the result could not be stored, the next call copies again.
-  if (catalogue.storedCopy.isStored) {
+  if (catalogue.local.copy.isStored) {
     await host.storage.commit(new Map([[markKey, MARK]]))
   }
 }
@@ -74,21 +64,20 @@ async function copyPredecessorCatalogues(
 async function loadPredecessorCatalogue(
   documents: OpenDocuments,
   predecessor: Identity,
-): Promise<Y.Doc> {
+): Promise<Doc> {
   const { host } = documents
   const id = await documentId(host.suite.hash, predecessor.bytes, CATALOGUE_SALT)
   const access = { id, self: await deriveMemberKeys(host, id, predecessor) }
 
   // Loading fills the Y.Doc, which keeps its content when the replica closes.
-  const doc = new Y.Doc()
-  const replica = await documents.load(access, { doc, schema: NO_SCHEMA })
+  const replica = await documents.load(access)
   await replica.close()
 
-  return doc
+  return replica.doc
 }
 
 /** Adds the old catalogue's items to the current one, whose own fields take precedence. */
-function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
+function copyCatalogue(old: Doc, current: Doc): void {
   const items = getItems(current)
   const shareDetails = getShareDetails(current)
   const usedNames = new Set([...items.values()].filter(isOpenedByName).map(({ name }) => name))
@@ -117,4 +106,51 @@ function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
       items.set(id, { ...oldItem, ...currentItem })
     }
   }
+}
+
+/**
+ * Resolves to the document that an earlier identity had by this name. If there is none, it resolves
+ * to `derived`, the document that the name stands for under the current identity.
+ */
+export async function findInheritedAccess(
+  host: FeatureHost,
+  name: string,
+  derived: DocumentAccess,
+): Promise<DocumentAccess> {
+  const { namesById } = await readInheritedCatalogue(getOpenDocuments(host.waypost))
+
+  // If several inherited documents have this name, every device chooses the same one.
+  const [inheritedId] = [...namesById.keys()]
+    .filter((id) => namesById.get(id) === name && id !== toBase64url(derived.id))
+    .sort()
+  if (inheritedId === undefined) {
+    return derived
+  }
+
+  return deriveMemberAccess(host, { id: parseId(inheritedId) })
+}
+
+/**
+ * Until this device has synced the inherited names once, we fail rather than guess. Otherwise a
+ * name could open an empty document in place of the real one.
+ */
+async function readInheritedCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
+  const { host } = documents
+  const markKey = HAS_SYNCED_NAMES + host.self.id
+  if ((await host.storage.get(markKey)) !== undefined) {
+    return readStoredCatalogue(documents)
+  }
+
+  const catalogue = await syncCatalogue(documents, NAMES_WAIT_MS)
+  const { status, isInherited } = catalogue
+
+  // A replacement that has moved documents leaves a `note` in the edge's record of the user.
+  const userRecord = await getUsers(host.waypost).getOwnEntry()
+  const hasMovedDocuments = userRecord?.note !== undefined
+  if (!status.isSynced || (hasMovedDocuments && !isInherited)) {
+    throw notSyncedError(status.error)
+  }
+
+  await host.storage.commit(new Map([[markKey, MARK]]))
+  return catalogue
 }

@@ -1,42 +1,57 @@
-// Records changes for the *catalogue*, the private document that lists all of the user's other
-// documents. Loading the catalogue for every change would be slow, so a device only stores a small
-// *note*, with some fields of the document's item. catalogue.ts merges the notes later.
+// Records changes for the catalogue. Loading it for every change would be slow, so a device only
+// stores a small note, with some fields of the document's item. catalogue.ts merges the notes later.
 //
 // A note's key is `opened/<document id>/<day>/<time>/<connection id>`, so a document's notes are
 // listed oldest first, and none ever replaces another. The day tells the background sync how often
 // the user opens the document.
 
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { DAY_MS } from '../../protocol/core/base/units.ts'
-import type { FeatureHost, Storage } from '../core/index.ts'
-import type { Changes } from '../core/internals.ts'
-import type { DocumentAccess } from './access-types.ts'
-import type { CatalogueItem } from './catalogue-items.ts'
-import { FOLDERS } from './storage-keys.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import type { FeatureHost } from '../../core/index.ts'
+import type { Changes } from '../../core/internals.ts'
+import type { DocumentAccess } from '../access.ts'
+import { FOLDERS } from '../storage/keys.ts'
+
+/** How the user has found a document. */
+export interface DocumentOrigin {
+  /** The name by which the user opens it. */
+  readonly name?: string
+  /** The name in the invite URL that led to it. This is only for display. */
+  readonly invitedTo?: string
+  /** For a room with a password, the secret that was derived from it. */
+  readonly seed?: Uint8Array
+  /** For a room's document, the name of the room. */
+  readonly room?: string
+}
+
+/** What the catalogue says about one document. The fields are stored under these names. */
+export interface CatalogueItem extends DocumentOrigin {
+  /** The version of the application's data model with which the document was last opened. */
+  readonly schema: number
+  /** The document's size when it was last opened or closed. */
+  readonly bytes: number
+  readonly openedAtMs: number
+  /** The days on which the document was opened, as days since 1970 in ascending order. */
+  readonly days: readonly number[]
+  /** The id of the user who made our user a member. */
+  readonly sharedBy?: string
+  /**
+   * True if the document was shared with an earlier identity of the user, who has never opened it.
+   * `openedAtMs` is then the time of sharing.
+   */
+  readonly isUnopened?: boolean
+  /** True if the application has passed `listed: false`. The document is synced like any other. */
+  readonly isUnlisted?: boolean
+  /** True once the user is no longer a member. */
+  readonly isRemoved?: boolean
+  /** True once a device has reported that an admin deleted the document. That is no proof. */
+  readonly isDeleted?: boolean
+  /** When that was first reported. */
+  readonly deletedAtMs?: number
+}
 
 export type CatalogueNote = Partial<Omit<CatalogueItem, 'days'>>
-
-export interface StoredNote {
-  readonly key: string
-  readonly documentId: string
-  /** In days since 1970. */
-  readonly day: number
-  readonly note: CatalogueNote
-}
-
-/** The codec takes a sequence of values, and a label for its error messages. */
-const encodeNote = (note: CatalogueNote) => encodeCbor([note], 'note')
-
-export async function listStoredNotes(storage: Storage): Promise<StoredNote[]> {
-  const entries = await storage.list(FOLDERS.opened)
-
-  return entries.map(([key, bytes]) => {
-    const [_folder, documentId = '', day] = key.split('/')
-    const [note] = decodeCbor(bytes)
-    return { key, documentId, day: Number(day), note: note as CatalogueNote }
-  })
-}
 
 export class CatalogueNotes {
   readonly #host: FeatureHost
@@ -64,7 +79,7 @@ export class CatalogueNotes {
 
     // Opening a document by its URL may yield no name, which must not erase the one in the item.
     const note = { ...fields, ...(name && { name }), ...(invitedTo && { invitedTo }) }
-    this.#pendingWrites.set(this.#nextKey(documentId), encodeNote(note))
+    this.#pendingWrites.set(this.#nextKey(documentId), encodeCbor([note], 'note'))
     this.commitWithNotes(new Map()).catch(this.#host.report.failure('listing a document'))
   }
 

@@ -1,30 +1,50 @@
 // Moves all of a user's documents when the user's identity is replaced, for example because its key
-// was stolen. document-move.ts moves each of them.
+// was stolen. Each must make the new identity a member instead of the old one, and then rotate its
+// keys, which the old identity knows.
 //
-// The documents come from the *catalogue*, the private document that lists all the others. It also
-// lists *pending shares*: documents that somebody has added the user to, and that the user has not
-// opened yet. The new identity has a catalogue of its own, and copies the old one into it. We
-// change the old catalogue before that, by adding *notes*, which are merged into it later.
+// The new identity has a catalogue of its own, and copies the old one into it. We change the old
+// catalogue before that, by adding notes.
 
-import { getFeatureHost, type Waypost } from '../core/index.ts'
-import type { OpenIdentity } from '../core/internals.ts'
-import type { PreparedMove } from '../users/index.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { DocumentProblem } from '../../../protocol/documents/problems.ts'
+import { type Waypost, wallClockMs, within } from '../../core/index.ts'
+import type { OpenIdentity } from '../../core/internals.ts'
+import type { PreparedMove } from '../../users/index.ts'
+import { deriveMemberKeys } from '../access.ts'
+import { formatUrl, parseId } from '../document-url.ts'
+import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
 import { type CatalogueContents, notSyncedError, syncCatalogue } from './catalogue.ts'
-import { type DocumentToMove, moveDocument } from './document-move.ts'
-import { formatUrl, parseId } from './document-url.ts'
-import { OpenDocuments } from './open-documents.ts'
-import { NO_SCHEMA } from './replica-options.ts'
 
 const CATALOGUE_TIMEOUT_MS = 30_000
+const MOVE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
+/** If a document's sync ends with one of these, it will not accept the move later either. */
+const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal']
+
+interface DocumentToMove {
+  readonly id: string
+  /** The version of the application's data model. */
+  readonly schema: number
+  /** True if somebody has shared the document with the user, who has never opened it. */
+  readonly isUnopened: boolean
+}
+
+type MoveOutcome =
+  | 'moved'
+  /** The document has moved, but still uses keys that the old identity knows. */
+  | 'unrotated'
+  /** It can never move, for example because the user has been removed. */
+  | 'lost'
+
 export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity): Promise<PreparedMove> {
-  const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
+  const documents = getOpenDocuments(waypost)
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 
   // We need an answer from the edge, but a refusal will do. If the old key was stolen, the thief
   // may have locked us out of the catalogue, and we then go on with this device's copy.
-  if (!catalogue.status?.hasEdgeAnswered) {
+  if (!catalogue.hasEdgeAnswered) {
     throw notSyncedError()
   }
 
@@ -39,14 +59,14 @@ export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity): Prom
 
 /** The caller runs this last, with a client of the new identity. */
 async function inheritCatalogue(newClient: Waypost): Promise<void> {
-  const documents = OpenDocuments.of(getFeatureHost(newClient, 'documents'))
+  const documents = getOpenDocuments(newClient)
 
   // The first sync ends by copying the old catalogue (inheritance.ts), and the second uploads that.
   await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
   const { status, isInherited } = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 
-  if (!isInherited || !status?.isUploaded) {
-    throw notSyncedError(status?.error)
+  if (!isInherited || status.saved !== 'edge') {
+    throw notSyncedError(status.error)
   }
 }
 
@@ -61,7 +81,7 @@ function stackDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
     .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
   const shares = [...pendingShares.keys()].map((id) => ({
     id,
-    schema: NO_SCHEMA,
+    schema: 0,
     isUnopened: true,
   }))
 
@@ -132,10 +152,107 @@ function keepPendingShares(
       continue
     }
 
-    const item = { ...details, schema: NO_SCHEMA, bytes: 0, openedAtMs: atMs, isUnopened: true }
+    const item = { ...details, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true }
 
     // If we knew the document as deleted, the share shows that it has been undeleted.
     const wasUndeleted = erasedIds.has(id)
     documents.notes.add({ id: parseId(id) }, wasUndeleted ? { ...item, isDeleted: false } : item)
+  }
+}
+
+// ---- one document -------------------------------------------------------------------------------
+
+/**
+ * A replica that finds a former identity among the members takes that one's place by itself, so we
+ * only connect it and watch. Rejects after a failure that may pass, such as an outage.
+ */
+async function moveDocument(
+  documents: OpenDocuments,
+  target: DocumentToMove,
+  newIdentity: OpenIdentity,
+): Promise<MoveOutcome> {
+  const { host } = documents
+  const id = parseId(target.id)
+  const former = await Promise.all(
+    (newIdentity.former ?? []).map((identity) => deriveMemberKeys(host, id, identity)),
+  )
+  const self = await deriveMemberKeys(host, id, newIdentity.identity)
+  const replica = await documents.load({ id, self, former }, { schema: target.schema })
+
+  try {
+    const outcome = new Promise<MoveOutcome>((resolve, reject) => {
+      replica.events.add('status', () => {
+        const verdict = judgeMove(replica, target)
+        if (verdict instanceof Error) {
+          reject(verdict)
+        } else if (verdict !== undefined) {
+          resolve(verdict)
+        }
+      })
+    })
+
+    // Unlike `connect()`, this leaves the queued files alone.
+    replica.dispatch({ kind: 'connect' })
+
+    const limits = { closed: host.signal, timeoutMs: MOVE_TIMEOUT_MS }
+    return await within(`moving the document ${formatUrl({ id })}`, limits, () => outcome)
+  } catch (error) {
+    // A stranger must not be able to block the replacement by sharing a document that cannot move.
+    // The steps before `try` are local to this device, so a stranger cannot make them fail.
+    if (target.isUnopened && !host.signal.aborted) {
+      return 'lost'
+    }
+
+    throw error
+  } finally {
+    recordFate(documents, replica)
+    await replica.close()
+  }
+}
+
+/** Returns undefined while the move is in progress. */
+function judgeMove(replica: Replica, { isUnopened }: DocumentToMove): MoveOutcome | Error | undefined {
+  const { roster, slot } = replica.members
+  const { syncProblem, refusal, rotationResult } = replica.status
+
+  if (hasMoved(replica)) {
+    // A deleted document needs no rotation now, because it gets new keys if it is ever undeleted.
+    if (!roster.needsNewKeys || roster.isDeleted) {
+      return 'moved'
+    }
+
+  // Only an admin can replace the document's keys, so that the old identity can read no more. For
+  // an unopened document we do not wait for that, because it would download the content.
+    if (slot?.role !== 'admin' || isUnopened || rotationResult === 'not-allowed') {
+      return 'unrotated'
+    }
+  }
+
+  // A ban of our identity says nothing about the document, so it is not lost.
+  if (refusal?.isBan) {
+    return refusal.error
+  }
+  if (syncProblem === 'quota') {
+    return new WaypostError('quota', 'a quota of the edge is used up')
+  }
+
+  return FINAL_PROBLEMS.includes(syncProblem) ? 'lost' : undefined
+}
+
+/** True if the new identity is a member, and none of the former ones still is. */
+function hasMoved({ members: { slot, former, roster } }: Replica): boolean {
+  return slot !== undefined && !former.some((keys) => roster.find(keys.id))
+}
+
+/** Notes a deletion or a removal in the user's list, which the new identity will inherit. */
+function recordFate({ notes }: OpenDocuments, replica: Replica): void {
+  const { id } = replica.access
+
+  if (replica.members.roster.isDeleted) {
+    // A deleted document moves too, so that the new identity can still undelete it.
+    const isMember = hasMoved(replica)
+    notes.add({ id }, { isRemoved: !isMember, isDeleted: true, deletedAtMs: wallClockMs() })
+  } else if (replica.status.syncProblem === 'removed') {
+    notes.addRemoval({ id })
   }
 }

@@ -1,41 +1,27 @@
-// Implements `document.members`, by turning the application's calls into changes of the *roster*.
-// That is the document's signed list of members and invitations, with a *slot* for each.
-//
-// Each change is a `build` function that returns the next roster entry. `changeRoster` appends that
-// entry at the edge and calls `build` again, until it returns undefined. Methods such as
-// `changes.leave()` return undefined once the roster shows their change.
+// Implements `document.members` and `delete()` for a private document, by turning the application's
+// calls into changes of the roster. It also looks up the user behind each member. The code that
+// calls the user directory (sharing.ts) is loaded on demand.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
-import { ROLES } from '../../protocol/documents/entry.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import type { UserRecord } from '../../protocol/users/directory.ts'
-import { type CallOptions, checkChoice, type FeatureHost, wallClockMs } from '../core/index.ts'
-import { getExtensions } from '../core/internals.ts'
-import type { DocumentMember, DocumentMembers, Role } from './api.ts'
-import { formatUrl, parseId, parseUrl } from './document-url.ts'
-import { MemberDirectory } from './member-directory.ts'
-import type { Membership } from './membership.ts'
-import type { BuildRosterEntry } from './sync-types.ts'
-
-/** What the list needs from the document that owns it. */
-interface ListOwner {
-  readonly id: string
-  readonly isClosing: boolean
-  readonly hasLostAccess: boolean
-  reportChanges(): void
-  changeRoster(what: string, build: BuildRosterEntry, options?: CallOptions): Promise<void>
-  /** Runs the work under the call's timeout and signal. `what` names the call in errors. */
-  runCall<Result>(
-    what: string,
-    work: (limits: CallOptions) => Promise<Result>,
-    options?: CallOptions,
-  ): Promise<Result>
-}
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lazy, SerialQueue, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { memberKeys } from '../../../protocol/documents/crypto/member-keys.ts'
+import { type LogEntry, ROLES } from '../../../protocol/documents/entry.ts'
+import type { RosterSlot } from '../../../protocol/documents/roster-slot.ts'
+import type { UserRecord } from '../../../protocol/users/directory.ts'
+import { type CallOptions, checkChoice, loadCode } from '../../core/index.ts'
+import { getExtensions } from '../../core/internals.ts'
+import type { DocumentMember, DocumentMembers, Role } from '../api.ts'
+import { formatUrl, parseUrl } from '../document-url.ts'
+import type { OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
+import type { RosterChanges } from './roster-changes.ts'
 
 const INVITATION_SEED_BYTES = 32
+
+/** How long `delete()` waits for the shares to be withdrawn. That goes on in the background. */
+const WITHDRAW_WAIT_MS = 5_000
 
 /** How the application names a member. For `remove`, a string can also be an invite URL. */
 type MemberArgument = { readonly userId: string } | string
@@ -46,63 +32,73 @@ const isUser = (who: MemberArgument): who is { readonly userId: string } =>
 const isPeer = (who: MemberArgument): who is PeerId => typeof who === 'string' && isPeerId(who)
 
 export class MemberList implements DocumentMembers {
-  readonly directory: MemberDirectory
-  readonly #host: FeatureHost
-  readonly #membership: Membership
-  readonly #document: ListOwner
+  readonly #documents: OpenDocuments
+  readonly #replica: Replica
+  readonly #name: string | undefined
+  readonly #onChange: () => void
 
-  constructor(host: FeatureHost, membership: Membership, document: ListOwner) {
-    this.#host = host
-    this.#membership = membership
-    this.#document = document
-    this.directory = new MemberDirectory(host, {
-      list: () => this.list(),
-      isClosing: () => document.isClosing,
-      onUserIdsChange: () => document.reportChanges(),
+  /** The members about whom we have asked the directory since the document was opened. */
+  readonly #lookedUpIds = new Set<string>()
+  /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
+  readonly #lookups = new SerialQueue()
+
+  #userIdsJson = ''
+
+  /** `name` is undefined if the document was opened by its URL. */
+  constructor(documents: OpenDocuments, replica: Replica, name: string | undefined, onChange: () => void) {
+    this.#documents = documents
+    this.#replica = replica
+    this.#name = name
+    this.#onChange = onChange
+
+    let { status } = replica
+    replica.events.add('status', () => {
+      const before = status
+      status = replica.status
+      const hasNewRoster = status.rosterVersion !== before.rosterVersion
+
+      if (hasNewRoster || hasLostAccess(status) !== hasLostAccess(before)) {
+        onChange()
+      }
+      if (hasNewRoster || status.isSynced !== before.isSynced) {
+        this.#identifyMembers()
+      }
     })
+
+    this.#identifyMembers()
   }
 
   list(): DocumentMember[] {
-    const { roster, room } = this.#membership
-
-    // The users of a room share their keys, so the roster does not list them.
-    if (room !== undefined) {
-      return []
-    }
+    const { host, members, status } = this.#replica
 
     // A removed member cannot read the entry that removed it, so its list is out of date.
-    if (this.#document.hasLostAccess) {
+    if (hasLostAccess(status)) {
       return []
     }
 
-    return roster.members.map((slot) => {
+    return members.roster.members.map((slot) => {
       const id = peerIdText(slot.id)
-      return { id, userId: getExtensions(this.#host).userOfKey?.(id), role: slot.role }
+      return { id, userId: getExtensions(host).userOfKey?.(id), role: slot.role }
     })
   }
 
-  /** Throws for a room's document, whose users are not listed. */
-  requireMemberList(what: string): void {
-    if (this.#membership.room !== undefined) {
-      const problem = `${what}: a room's document has no admins or member list`
-      throw new WaypostError('not-allowed', problem, {
-        hint: 'It belongs to everyone who may enter the room.',
-      })
-    }
+  /** Appends the entries that `build` returns, until it has none left. */
+  #change(what: string, build: (changes: RosterChanges) => Promise<LogEntry | undefined>, limits?: CallOptions): Promise<void> {
+    const replica = this.#replica
+    return replica.changeRoster(what, async () => build(await replica.loadRosterChanges()), limits)
   }
 
   // ---- adding -----------------------------------------------------------------------------------
 
   add(who: MemberArgument, role: Role, options?: CallOptions): Promise<void> {
-    return this.#document.runCall('add', (limits) => this.#add(who, role, limits), options)
+    return this.#replica.runCall('add', (limits) => this.#add(who, role, limits), options)
   }
 
   async #add(who: MemberArgument, role: Role, limits: CallOptions): Promise<void> {
-    this.requireMemberList('add')
     checkChoice('add: role', role, ROLES)
 
     if (isUser(who)) {
-      const sharing = await this.directory.loadSharing()
+      const sharing = await this.#loadSharing()
       return this.#addUser(await sharing.findUser(who.userId), role, limits)
     }
 
@@ -112,9 +108,15 @@ export class MemberList implements DocumentMembers {
 
     // If the peer id is a user's current identity, we add that user. Any other peer must be a
     // member already.
-    const user = await this.directory.findUserOfPeer(who)
-    if (user?.id === who) {
-      return this.#addUser(user, role, limits)
+    if (this.#hasLogins) {
+      const sharing = await this.#loadSharing()
+      const userId = await sharing.users.findUserId(who)
+      sharing.users.checkKey(who)
+
+      const user = userId === undefined ? undefined : await sharing.findUser(userId)
+      if (user?.id === who) {
+        return this.#addUser(user, role, limits)
+      }
     }
 
     return this.#changeRole(who, role, limits)
@@ -122,26 +124,21 @@ export class MemberList implements DocumentMembers {
 
   /** Adds a user by its published keys, and sends the share that puts the document in its list. */
   async #addUser(user: UserRecord, role: Role, limits: CallOptions): Promise<void> {
-    const { changes, roster } = this.#membership
-    const sharing = await this.directory.loadSharing()
-    const share = await sharing.prepareShare(user)
-
-    const build = () =>
-      changes.addMember(share.identity, role, wallClockMs(), user.previousIds.map(parsePeerId))
-    await this.#document.changeRoster('add', build, limits)
+    const share = await (await this.#loadSharing()).prepareShare(user)
+    const previousIds = user.previousIds.map(parsePeerId)
+    await this.#change('add', (changes) => changes.addMember(share.identity, role, previousIds), limits)
 
     // If the member has since moved to another key, this identity is not in the roster.
-    if (roster.find(share.identity.id) !== undefined) {
+    if (this.#replica.members.roster.find(share.identity.id) !== undefined) {
       await share.send()
     }
   }
 
   /** Changes a member's role. Throws for any other peer, because we lack the keys to add it. */
   async #changeRole(peerId: PeerId, role: Role, limits: CallOptions): Promise<void> {
-    const { changes, roster } = this.#membership
     const id = parsePeerId(peerId)
 
-    const [slot] = roster.findWithSuccessors(id)
+    const [slot] = this.#replica.members.roster.findWithSuccessors(id)
     if (slot === undefined) {
       const problem = 'add: this peer is neither a member nor a logged-in user'
       throw new WaypostError('not-found', problem, {
@@ -151,60 +148,56 @@ export class MemberList implements DocumentMembers {
     }
 
     // The slot has the member's public keys, and adding a member again changes its role.
-    const build = () => changes.addMember(slot, role, wallClockMs(), [id])
-    await this.#document.changeRoster('add', build, limits)
+    await this.#change('add', (changes) => changes.addMember(slot, role, [id]), limits)
   }
 
   async invite(role: Role, options?: CallOptions): Promise<string> {
-    this.requireMemberList('invite')
     checkChoice('invite: role', role, ROLES)
 
-    const { suite } = this.#host
+    const { suite } = this.#replica.host
     const seed = suite.random(INVITATION_SEED_BYTES)
     const guest = await memberKeys(suite, seed)
-    const name = await this.directory.findDocumentName()
+    const name = this.#name ?? (await this.#findListedName())
 
-    const build = () => this.#membership.changes.invite(guest, role, wallClockMs())
-    await this.#document.changeRoster('invite', build, options)
+    await this.#change('invite', (changes) => changes.invite(guest, role), options)
+    return formatUrl({ id: this.#replica.access.id, invitationSeed: seed, name })
+  }
 
-    return formatUrl({ id: parseId(this.#document.id), invitationSeed: seed, name })
+  async #findListedName(): Promise<string> {
+    const { listedName, readStoredCatalogue } = await loadCode(() => import('../list/catalogue.ts'))
+    return listedName(await readStoredCatalogue(this.#documents), this.#replica.id)
   }
 
   // ---- removing ---------------------------------------------------------------------------------
 
   remove(who: MemberArgument, options?: CallOptions): Promise<void> {
-    return this.#document.runCall('remove', (limits) => this.#remove(who, limits), options)
+    return this.#replica.runCall('remove', (limits) => this.#remove(who, limits), options)
   }
 
   async #remove(who: MemberArgument, limits: CallOptions): Promise<void> {
-    this.requireMemberList('remove')
-    const { changes, roster } = this.#membership
     const ids = await this.#findIdsToRemove(who)
 
     // Removing oneself is leaving, which needs no admin.
-    if (ids.some((id) => peerIdText(id) === this.#host.self.id)) {
-      return this.#document.changeRoster('remove', () => changes.leave(), limits)
+    if (ids.some((id) => peerIdText(id) === this.#replica.host.self.id)) {
+      return this.#change('remove', (changes) => changes.leave(), limits)
     }
 
     // A member can have several slots, and can move to a new one meanwhile by replacing its key. So
     // each `build` looks for the next slot afresh.
     const slotsToRemove = new Set<RosterSlot>()
-    const build = async () => {
-      const [slot] = ids.flatMap((id) => roster.findWithSuccessors(id))
+    const build = async (changes: RosterChanges) => {
+      const [slot] = ids.flatMap((id) => this.#replica.members.roster.findWithSuccessors(id))
       if (slot === undefined) {
         this.#checkRemoved([...slotsToRemove])
         return undefined
       }
 
       slotsToRemove.add(slot)
-      return changes.remove(slot.id, wallClockMs())
+      return changes.remove(slot.id)
     }
 
-    await this.#document.changeRoster('remove', build, limits)
-
-    for (const slot of slotsToRemove) {
-      await this.withdrawShare(slot)
-    }
+    await this.#change('remove', build, limits)
+    await this.#withdrawShares(slotsToRemove)
   }
 
   /** Resolves to the ids under which the roster may list a user, a peer or an invite URL. */
@@ -212,7 +205,7 @@ export class MemberList implements DocumentMembers {
     // A user may still be a member under identities that it has replaced, and those may have been
     // stolen.
     if (isUser(who)) {
-      const sharing = await this.directory.loadSharing()
+      const sharing = await this.#loadSharing()
       const peerIds = await sharing.listPeerIds(who.userId)
       return peerIds.map(parsePeerId)
     }
@@ -226,7 +219,7 @@ export class MemberList implements DocumentMembers {
       throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
     }
 
-    const guest = await memberKeys(this.#host.suite, seed)
+    const guest = await memberKeys(this.#replica.host.suite, seed)
     return [guest.id]
   }
 
@@ -236,7 +229,7 @@ export class MemberList implements DocumentMembers {
    */
   #checkRemoved(slots: readonly RosterSlot[]): void {
     const isUsedInvitation = (slot: RosterSlot) =>
-      slot.invitation !== undefined && this.#membership.roster.endingEntryOf(slot)?.kind === 'join'
+      slot.invitation !== undefined && this.#replica.members.roster.endingEntryOf(slot)?.kind === 'join'
 
     if (slots.length === 0 || slots.some(isUsedInvitation)) {
       const problem = 'remove: there is no such member or unused invitation'
@@ -244,10 +237,88 @@ export class MemberList implements DocumentMembers {
     }
   }
 
-  /** Takes the document out of a user's list. Only `add` puts it there, not an invitation. */
-  async withdrawShare({ id, isAddedByAdmin }: RosterSlot): Promise<void> {
-    if (isAddedByAdmin) {
-      await this.directory.withdrawShare(peerIdText(id))
+  async deleteDocument(options?: CallOptions): Promise<void> {
+    const replica = this.#replica
+    replica.isDeleting = true
+
+    try {
+      await this.#change('delete', (changes) => changes.delete(), options)
+    } catch (error) {
+      // The edge does not confirm a deletion separately. It tells all members that the document is
+      // deleted, including us, which rejects every pending change. So that error means success.
+      if (!(error instanceof WaypostError && error.code === 'deleted')) {
+        throw error
+      }
+    } finally {
+      replica.isDeleting = false
+    }
+
+    await withDeadline(this.#withdrawShares(replica.members.roster.members), WITHDRAW_WAIT_MS, () => {})
+    await this.#documents.erasing
+  }
+
+  // ---- the user directory -----------------------------------------------------------------------
+
+  readonly #loadSharing = lazy(async () => {
+    const { Sharing } = await loadCode(() => import('./sharing.ts'))
+    return new Sharing(this.#documents, this.#replica.id, this.#name)
+  })
+
+  get #hasLogins(): boolean {
+    const { edge, waypost } = this.#replica.host
+    return edge.checksAccess || waypost.userId !== undefined
+  }
+
+  /**
+   * Takes the document out of these users' lists. Only `add` puts it there, not an invitation. A
+   * failure is only reported, because a leftover share grants no access.
+   */
+  async #withdrawShares(slots: Iterable<RosterSlot>): Promise<void> {
+    for (const { id, isAddedByAdmin } of slots) {
+      if (isAddedByAdmin && this.#hasLogins) {
+        await this.#loadSharing()
+          .then((sharing) => sharing.withdrawShare(peerIdText(id)))
+          .catch(this.#replica.host.report.failure('withdrawing a share'))
+      }
     }
   }
+
+  /**
+   * Looks up each member's user in the background. A lookup that fails is repeated when the
+   * document reconnects or its members change.
+   */
+  #identifyMembers(): void {
+    this.#lookups
+      .run(() => this.#lookUpMembers())
+      .catch(this.#replica.host.report.failure('looking up members'))
+  }
+
+  async #lookUpMembers(): Promise<void> {
+    for (const { id, userId: listedUserId } of this.list()) {
+      if (this.#replica.isClosing || !this.#hasLogins) {
+        return
+      }
+
+      // We check a listed user id only once. A member without one is looked up every time.
+      const isIdentified = listedUserId !== undefined && this.#lookedUpIds.has(id)
+      if (isIdentified) {
+        continue
+      }
+
+      // The client remembers each user that it finds, and `list()` reads the user ids from there.
+      const { users } = await this.#loadSharing()
+      const foundUserId = await users.findUserId(id as PeerId)
+      this.#lookedUpIds.add(id)
+
+      const userIdsJson = JSON.stringify(this.list().map(({ userId }) => userId))
+      if (foundUserId !== listedUserId && userIdsJson !== this.#userIdsJson) {
+        this.#userIdsJson = userIdsJson
+        this.#onChange()
+      }
+    }
+  }
+}
+
+function hasLostAccess({ problem }: Replica['status']): boolean {
+  return problem === 'removed' || problem === 'deleted'
 }

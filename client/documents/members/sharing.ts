@@ -1,58 +1,43 @@
 // The parts of `document.members` that need the user directory. This file is loaded on demand, so
 // an application without logins does not download it.
-//
-// A *share* tells a user about a document that it has been added to. The *catalogue* is the private
-// document that lists all of the user's other documents.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { fetchKeys, getUsers, type Users } from '../users/index.ts'
-import { listedName, syncCatalogue } from './catalogue.ts'
-import type { Sharing } from './member-directory.ts'
-import type { OpenDocuments } from './open-documents.ts'
-import { deleteShare, putShare } from './shares.ts'
+import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { seal } from '../../../protocol/core/crypto/hpke.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { SHARE_NAME_LENGTH_MAX, shareContext } from '../../../protocol/documents/shares.ts'
+import type { UserRecord } from '../../../protocol/users/directory.ts'
+import { fetchKeys, getUsers, requestDirectory, type UserKeys, type Users } from '../../users/index.ts'
+import { deleteShare, listedName, syncCatalogue } from '../list/catalogue.ts'
+import type { OpenDocuments } from '../open-documents.ts'
 
 /** How long we wait for the catalogue to sync, before we use this device's copy of it. */
 const NAME_WAIT_MS = 3_000
 
-/** `knownName` is undefined if the document was opened by its URL. */
-export function createSharing(
-  documents: OpenDocuments,
-  documentId: string,
-  knownName?: string,
-): Sharing {
-  const { host, edge } = documents
-  const users = getUsers(host.waypost)
+/** Looks up users, and tells them about one document. */
+export class Sharing {
+  readonly users: Users
+  readonly #documents: OpenDocuments
+  readonly #id: string
+  readonly #name: string | undefined
 
-  // If the catalogue has no name for the document either, it is shared with an empty one.
-  const findName = async () =>
-    knownName ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), documentId)
-
-  return {
-    findUserId: (peerId) => users.findUserId(peerId),
-    findUser: (userId) => users.requireRecord(userId, { bypassCache: true }),
-    listPeerIds: (userId) => listPeerIds(users, userId),
-    checkKey: (peerId) => users.checkKey(peerId),
-    withdrawShare: (peerId) => deleteShare(documents, documentId, peerId),
-
-    async prepareShare(user) {
-      const peerId = user.id
-      const publishedKeys = await fetchKeys(host, edge, user)
-      const name = await findName()
-
-      return {
-        identity: { ...publishedKeys, id: parsePeerId(peerId) },
-        async send() {
-          if (peerId !== host.self.id) {
-            await putShare(documents, documentId, name, publishedKeys)
-          }
-        },
-      }
-    },
+  /** `name` is undefined if the document was opened by its URL. */
+  constructor(documents: OpenDocuments, id: string, name: string | undefined) {
+    this.users = getUsers(documents.host.waypost)
+    this.#documents = documents
+    this.#id = id
+    this.#name = name
   }
-}
+
+  findUser(userId: string): Promise<UserRecord> {
+    return this.users.requireRecord(userId, { bypassCache: true })
+  }
 
 /** Resolves to the ids of all identities that a user has or had, trusted or not. */
-async function listPeerIds(users: Users, userId: string): Promise<string[]> {
+  async listPeerIds(userId: string): Promise<string[]> {
+    const { users } = this
+
   // This device remembers (pins) one identity for each user. If the directory has a newer one, that
   // awaits the application's approval.
   const pinned = await users.requirePin(userId, { bypassCache: true })
@@ -63,4 +48,44 @@ async function listPeerIds(users: Users, userId: string): Promise<string[]> {
     const formerPeerIds = users.pins.table.listFormerKeys(identity)
     return [...formerPeerIds, identity.id]
   })
+}
+
+  /** Fetches the user's published keys. Call `send` once the user is a member. */
+  async prepareShare(user: UserRecord) {
+    const documents = this.#documents
+    const keys = await fetchKeys(documents.host, documents.edge, user)
+
+  // If the catalogue has no name for the document either, it is shared with an empty one.
+    const name = this.#name ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), this.#id)
+
+    return {
+      identity: { ...keys, id: parsePeerId(user.id) },
+      send: async () => {
+        if (user.id !== documents.host.self.id) {
+          await this.#putShare(name, keys)
+        }
+      },
+    }
+  }
+
+  async #putShare(name: string, to: UserKeys): Promise<void> {
+    const { host, edge } = this.#documents
+    const document = this.#id
+
+  const plaintext = utf8(name.slice(0, SHARE_NAME_LENGTH_MAX))
+  const body = await seal(host.suite, to.sealingKey, plaintext, shareContext(document))
+  if (body === undefined) {
+    throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`, {
+      hint: 'That user has to replace their identity.',
+    })
+  }
+
+  // `room` selects the token for the request, which must be the one that covers this document.
+  const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
+  await requestDirectory(edge, `v1/documents/${document}/shares/${to.id}`, init)
+}
+
+  withdrawShare(peerId: string): Promise<void> {
+    return deleteShare(this.#documents, this.#id, peerId)
+  }
 }

@@ -1,8 +1,8 @@
 // A shared document that an always-on peer keeps open, as one of its tasks (tasks.ts). The task is
 // over once the document has been deleted, the peer has been removed from it, or it no longer fits.
 
-import { encodeStateAsUpdate } from 'yjs'
 import type { SharedDocument } from '../../documents/index.ts'
+import { encodeStateAsUpdate } from '../../documents/internals.ts'
 import type { RunningTask } from './tasks.ts'
 
 interface KeptDocumentOptions {

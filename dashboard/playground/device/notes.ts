@@ -1,7 +1,7 @@
 // The shared notes: a Yjs text that records who wrote what, and where each user's caret is.
 
-import * as Y from 'yjs'
 import type { RoomDocument } from '../../../client/documents/index.ts'
+import { createAbsolutePositionFromRelativePosition, createRelativePositionFromJSON, createRelativePositionFromTypeIndex, type Doc, type RelativePosition, relativePositionToJSON, type YText } from '../../../client/documents/internals.ts'
 
 /** A piece of text by one author. The initial text has none. */
 export interface AuthoredText {
@@ -28,13 +28,13 @@ Meet at the old signpost.
 Ada brings: a map
 Bob brings: coffee`
 
-export function fillNotes(doc: Y.Doc): void {
+export function fillNotes(doc: Doc): void {
   doc.getText('notes').insert(0, INITIAL_TEXT)
 }
 
 export class Notes {
   readonly shared: RoomDocument<AuthorPresence>
-  readonly #text: Y.Text
+  readonly #text: YText
   readonly #author: string
 
   constructor(shared: RoomDocument<AuthorPresence>, author: string, onChange: () => void) {
@@ -68,12 +68,12 @@ export class Notes {
     const { presence: own, peers } = this.shared.room
     const presences = [own, ...peers.map(({ presence }) => presence)]
     const caret = presences.findLast(({ name, caret }) => name === author && caret)?.caret
-    return caret ? this.#toIndex(Y.createRelativePositionFromJSON(caret)) : undefined
+    return caret ? this.#toIndex(createRelativePositionFromJSON(caret)) : undefined
   }
 
   moveCaret(index: number): void {
     // The JSON form of a position still contains class instances.
-    const caret = structuredClone(Y.relativePositionToJSON(this.#toRelativePosition(index)))
+    const caret = structuredClone(relativePositionToJSON(this.#toRelativePosition(index)))
     if (this.shared.state !== 'closed') {
       this.shared.room.updatePresence({ caret })
     }
@@ -145,12 +145,12 @@ export class Notes {
   }
 
   /** Returns a position that stays behind the same character while the text changes. */
-  #toRelativePosition(index: number): Y.RelativePosition {
-    return Y.createRelativePositionFromTypeIndex(this.#text, index, -1)
+  #toRelativePosition(index: number): RelativePosition {
+    return createRelativePositionFromTypeIndex(this.#text, index, -1)
   }
 
-  #toIndex(position: Y.RelativePosition): number | undefined {
-    return Y.createAbsolutePositionFromRelativePosition(position, this.shared.doc)?.index
+  #toIndex(position: RelativePosition): number | undefined {
+    return createAbsolutePositionFromRelativePosition(position, this.shared.doc)?.index
   }
 }
 

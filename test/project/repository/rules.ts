@@ -44,7 +44,6 @@ const DASHBOARD_PACKAGES = [
   'd3-zoom',
   'hono/jsx',
   'uplot',
-  'yjs',
 ]
 
 // What each top-level folder may import. Type-only imports count too, because a reader has to
@@ -71,7 +70,7 @@ const CRYPTO_FOLDER = /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity
 
 // These features run only in Node.
 const NODE_FOLDER = /^client\/node\//
-const NODE_PACKAGES = ['node:', 'node-datachannel', 'multicast-dns', '@silentbot1/nat-api', 'yjs']
+const NODE_PACKAGES = ['node:', 'node-datachannel', 'multicast-dns', '@silentbot1/nat-api']
 
 // This is the only file that may import both the Worker and the Durable Objects, because wrangler
 // requires the entry file to export the object classes.
@@ -109,10 +108,12 @@ export const imports: Rule = (sources) =>
           return []
         }
 
-        if (
-          source.path.startsWith('client/documents/') &&
-          /^(yjs$|y-protocols\/)/.test(specifier)
-        ) {
+        // The rest of the client and the dashboard get Yjs through this one file.
+        if (source.path === 'client/documents/yjs.ts' && specifier === 'yjs') {
+          return []
+        }
+
+        if (source.path === 'client/documents/peers/awareness.ts' && specifier.startsWith('y-protocols/')) {
           return []
         }
 
@@ -225,7 +226,7 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  if (path === 'client/document-mover.ts' && target === 'client/documents/calls.ts') {
+  if (path === 'client/document-mover.ts' && target === 'client/documents/list/replacement.ts') {
     return undefined
   }
 

@@ -10,7 +10,7 @@ export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { BlockFetcher } from '../../../../client/dht/block-fetcher.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
-export { syncClosedDocuments } from '../../../../client/documents/closed-documents.ts'
+export { syncClosedDocuments } from '../../../../client/documents/list/background-sync.ts'
 export {
   deriveMemberAccess,
   deriveMemberKeys,
