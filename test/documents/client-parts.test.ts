@@ -2,12 +2,10 @@
 
 import { expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
-import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { MemberList } from '../../client/documents/member-list.ts'
 import { decodeSyncMessage } from '../../client/documents/peer-messages.ts'
 import { DocumentPresence } from '../../client/documents/presence.ts'
 import { runSync } from '../../client/documents/run-sync.ts'
-import { ServerWriter } from '../../client/documents/server-writer.ts'
 import { tryUpdates } from '../../client/documents/updates.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -96,17 +94,4 @@ it('goes on with a background download after a timeout, but not after another er
   await runSync(documents as never, {} as never, { logSync } as never, limits, async () => {})
 
   expect(onFailure).toHaveBeenCalledExactlyOnceWith(failure)
-})
-
-it("gives the server a request for a checkpoint once, and only for the log's current one", () => {
-  const options = { storedCopy: { checkpointSeq: 5 }, time: { nowMs: () => 0 } }
-  const checkpointWriter = new CheckpointWriter(options as never)
-  const writer = new ServerWriter({ checkpointWriter } as never)
-
-  writer.keepCheckpointRequest(5)
-  expect(writer.takeCheckpointRequest()).toBe(5)
-  expect(writer.takeCheckpointRequest()).toBeUndefined()
-
-  writer.keepCheckpointRequest(2)
-  expect(writer.takeCheckpointRequest()).toBeUndefined()
 })

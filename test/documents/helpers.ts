@@ -2,8 +2,7 @@
 
 import { expect } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import type { DocumentAccess } from '../../client/documents/access-types.ts'
-import { deriveMemberAccess } from '../../client/documents/document-access.ts'
+import { type DocumentAccess, deriveMemberAccess } from '../../client/documents/access.ts'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'

@@ -4,14 +4,13 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import * as Y from 'yjs'
+import type * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
+import { findRoomAccess } from '../../client/documents/access.ts'
 import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
-import { OpenDocuments } from '../../client/documents/open-documents.ts'
-import { findRoomAccess } from '../../client/documents/room-document.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -43,7 +42,7 @@ const visitor = (access: Access) => openClient(edge.url, withAccess(access))
 
 /** Resolves to the key that this client has for the room's document. */
 const keyOf = (waypost: ReadyWaypost, name: string) =>
-  findRoomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, undefined)
+  findRoomAccess(getFeatureHost(waypost, 'documents'), { name }, undefined)
 
 /** Tries an access key with a token that may enter every room. */
 async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string, at = edge) {
@@ -270,7 +269,7 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   }
 
   const back = await openUser(edge.url, ada)
-  await syncClosedDocuments(OpenDocuments.of(getFeatureHost(back, 'documents')), {
+  await syncClosedDocuments(getOpenDocuments(back), {
     isRefresh: true,
   })
   await shows(await openDocument((await visitor({})).room(room)).ready, 'offline, online')
@@ -433,16 +432,15 @@ it("rotates the key without applying a writer's content, which can take minutes"
   const mallory = await visitor({ userId })
   const key = await keyOf(mallory, room)
 
-  const documents = OpenDocuments.of(getFeatureHost(mallory, 'documents'))
-  const replica = await documents.load(key, { doc: new Y.Doc(), schema: 0 })
-  const document = await documents.connect(key, replica)
+  const documents = getOpenDocuments(mallory)
+  const replica = await documents.load(key)
+  await documents.connect(replica)
 
   // The attacker's own client must not apply the update, which it also would for a checkpoint.
-  const checkpoints = vi.spyOn(CheckpointWriter.prototype, 'write').mockResolvedValue()
-  onTestFinished(() => checkpoints.mockRestore())
+  vi.spyOn(replica.machine, 'wantsCheckpoint', 'get').mockReturnValue(false)
   skipSlowUpdate(replica.doc, count)
-  replica.storedCopy.addPending(slowUpdate(count))
-  await document.sync()
+  replica.local.copy.addPending(slowUpdate(count))
+  await replica.sync()
   await mallory.close()
 
   await backend().revoke(userId)

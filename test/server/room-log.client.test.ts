@@ -1,5 +1,7 @@
 // The backend passes the content of a room's document on, and leaves all of Yjs to its caller.
 
+import { readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { openDocument } from '../../client/documents/index.ts'
@@ -124,3 +126,52 @@ it('compacts a full log to make room, and rejects an edit that still does not fi
   const doc = await backend().readDocument(room)
   expect(doc.getMap<Uint8Array>().get('file')?.length).toBe(601 * KIB)
 })
+
+async function openLog(...args: Parameters<typeof RoomLog.open>): Promise<RoomLog> {
+  const log = await RoomLog.open(...args)
+  onTestFinished(() => log.close())
+  return log
+}
+
+const fileUpdate = (bytes: number) => updateOf((doc) => doc.getArray().push([new Uint8Array(bytes)]))
+
+it('hands out a request for a checkpoint once, and no large edit displaces its upload', async () => {
+  const log = await openLog(await openClient(edge.url, withAccess({})), newRoom(), 'content')
+  await log.append(fileUpdate(300 * KIB))
+  await log.append(fileUpdate(1))
+
+  const [{ updates, checkpointRequest }, second] = await Promise.all([log.read(), log.read()])
+  expect(second.checkpointRequest).toBeUndefined()
+
+  const [checkpoint, edit] = [Y.mergeUpdates([...updates]), fileUpdate(200 * KIB)]
+  await Promise.all([log.compact(checkpointRequest as never, checkpoint), log.append(edit)])
+
+  const sizes = (await log.read()).updates.map(({ length }) => length)
+  expect(sizes).toEqual([checkpoint.length, edit.length])
+})
+
+it('reconnects, and uploads its stored roster to an edge that has lost the document', async () => {
+  const waypost = await openClient(edge.url, withAccess({}))
+  const [closed, open] = [newRoom(), newRoom()]
+  const first = await openLog(waypost, closed, 'roster')
+  await first.addGroup('write')
+  await first.rotate()
+  await first.addGroup('read')
+  first.close()
+
+  const log = await openLog(waypost, open, 'content')
+  await log.append(fileUpdate(1))
+  await log.read()
+
+  await edge.kill()
+  const lost = readdirSync(edge.objects).filter((name) => name.includes('DocumentLog'))
+  expect(lost).toHaveLength(1)
+  rmSync(join(edge.objects, lost[0] ?? ''), { recursive: true })
+  await edge.up()
+
+  expect((await openLog(waypost, closed, 'roster')).epoch).toEqual(first.epoch)
+
+  const update = fileUpdate(2)
+  await log.append(update)
+  expect(await log.read()).toEqual({ updates: [update] })
+}, 20_000)

@@ -105,8 +105,11 @@ export class RoomLog {
   /** The pages and denials that have arrived on `#connection`, and that no call has read yet. */
   #unread: DocumentFrame[] = []
 
-  /** Resolves with the next of those frames, and rejects if the edge refuses the socket. */
-  #arrival: PromiseWithResolvers<void> | undefined
+  /** Why the edge has ended the socket, until a call has reported that. */
+  #refusal: WaypostError | undefined
+
+  /** Wakes the call that waits for a frame or a refusal. */
+  #wake = (): void => {}
 
   /** Set to `#connection` while the latest page that we have read on it was a last one. */
   #caughtUpOn: LogConnection | undefined
@@ -394,22 +397,37 @@ export class RoomLog {
    */
   async #catchUp(signal: AbortSignal): Promise<LogConnection> {
     for (;;) {
-      signal.throwIfAborted()
       const connection = this.#connection
 
       if (connection?.isOpen) {
         await this.#readFrames(connection)
+        signal.throwIfAborted()
+
         if (this.#caughtUpOn === connection) {
           return connection
         }
       }
 
-      if (this.#unread.length === 0) {
-        signal.throwIfAborted()
-        this.#arrival = Promise.withResolvers()
-        this.#socket ??= this.#openSocket()
-        await orAborted(this.#arrival.promise, signal)
-      }
+      await this.#waitForFrame(signal)
+    }
+  }
+
+  /** Opens a socket if there is none. Rejects if the edge has refused the last one. */
+  async #waitForFrame(signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted()
+
+    if (this.#unread.length === 0 && this.#refusal === undefined) {
+      const { promise, resolve } = Promise.withResolvers<void>()
+      this.#wake = resolve
+      this.#socket ??= this.#openSocket()
+      await orAborted(promise, signal)
+    }
+
+    const refusal = this.#refusal
+    if (refusal !== undefined) {
+      this.#refusal = undefined
+      this.#disconnect()
+      throw refusal
     }
   }
 
@@ -425,7 +443,7 @@ export class RoomLog {
       onFrame: (frame) => {
         if (frame.kind === 'page' || frame.kind === 'denied') {
           this.#unread.push(frame)
-          this.#arrival?.resolve()
+          this.#wake()
         } else if (frame.kind === 'checkpointWanted') {
           this.#requestedBase = frame.number
         }
@@ -433,10 +451,8 @@ export class RoomLog {
 
       onLost: (refusal) => {
         this.#unread = []
-        if (refusal !== undefined) {
-          this.#disconnect()
-          this.#arrival?.reject(refusal.error)
-        }
+        this.#refusal = refusal?.error
+        this.#wake()
       },
     })
   }

@@ -117,10 +117,6 @@ export const imports: Rule = (sources) =>
           return []
         }
 
-        if (source.path.startsWith('client/server/') && specifier === 'yjs') {
-          return []
-        }
-
         if (/^client\/react(\/|\.ts$)/.test(source.path) && specifier === 'react') {
           return []
         }
