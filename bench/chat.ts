@@ -14,9 +14,10 @@ import {
   sleep,
   WAYPOST,
 } from './benchmark.ts'
+import { measureDocumentScripts } from './documents.ts'
 import { BROADBAND, SAME_MACHINE, SLOW_4G } from './internet.ts'
 import type { Conditions } from './network.ts'
-import { gzipBytesOf } from './site.ts'
+import { loadedBytes, SCRIPT_COUNTED_MS } from './site.ts'
 import { slowCpuCaveat } from './slow-cpu.ts'
 import { type Guest, type Hosts, openHosts, type Setup } from './visits.ts'
 
@@ -38,7 +39,6 @@ const GUESTS = {
 const SAME_MACHINE_VISITS_PER_RUN = 3
 /** A library that has no answer after this long counts as unable to connect. */
 const PATIENCE_MS = 10_000
-const SCRIPT_COUNTED_MS = 10_000
 
 const NATIVE = LIBRARIES.map((library) => ({ library }))
 const FALLBACK = { library: WAYPOST, lacksNativeAlgorithms: true } as const
@@ -213,14 +213,6 @@ export const sameMachine: Benchmark = {
   },
 }
 
-/** Returns the gzipped bytes of all scripts that the page has loaded. */
-async function loadedBytes(page: Page): Promise<number> {
-  const urls = await page.evaluate(() => {
-    return performance.getEntriesByType('resource').map(({ name }) => name)
-  })
-  return [...new Set(urls)].reduce((sum, url) => sum + gzipBytesOf(new URL(url).pathname), 0)
-}
-
 /** Sizes do not vary between visits, so one run is enough. */
 export const script: Benchmark = {
   name: 'script',
@@ -258,8 +250,9 @@ export const script: Benchmark = {
         name: 'script/fallback',
         title: "All of a chat's scripts, without native algorithms",
         ...inKilobytes(withFallback),
-        goals: [{ max: 65 }],
+        goals: [{ max: 50 }],
       },
+      await measureDocumentScripts(stack),
     ]
   },
 }

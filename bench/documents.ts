@@ -4,6 +4,7 @@
 import type { Page } from 'playwright-core'
 import * as Y from 'yjs'
 import { installFolder } from '../scripts/install-folder.ts'
+import { loadTrace, type } from '../test/documents/editing-trace.ts'
 import { seeded } from '../test/support/seeded-random.ts'
 import {
   type Benchmark,
@@ -24,7 +25,7 @@ import { openBrowser, openProfile } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { BROADBAND } from './internet.ts'
 import type {} from './pages/editor.ts'
-import { serveSite } from './site.ts'
+import { loadedBytes, SCRIPT_COUNTED_MS, serveSite } from './site.ts'
 import { openStage, pageOf, startCompetitor } from './stage.ts'
 
 const LIBRARIES = [WAYPOST, 'y-websocket', 'Hocuspocus'] as const
@@ -32,11 +33,17 @@ const LIBRARIES = [WAYPOST, 'y-websocket', 'Hocuspocus'] as const
 const STORING = [WAYPOST, 'y-websocket'] as const
 type Actions = Awaited<typeof editor>
 
+interface Text {
+  readonly name: string
+  readonly length: number
+  readonly update: readonly number[]
+}
+
 const TEXT_LENGTH = 10_000
 /** A run is five seconds of typing, in which Waypost signs and stores one log entry. */
 const KEYSTROKES_PER_RUN = 25
 const KEYSTROKE_PAUSE_MS = 200
-const REOPENINGS_PER_RUN = 3
+const OPENINGS_PER_RUN = 3
 /** Time for Waypost's first background sync to finish. */
 const SETTLE_MS = 4_000
 /** Time for a new tab's process to finish starting. */
@@ -62,22 +69,34 @@ function call<Name extends keyof Actions>(
  * Returns a Yjs update with the initial text, which was inserted in runs of 20 characters at random
  * positions.
  */
-function initialText(): number[] {
+function smallText(): Text {
   const [doc, random] = [new Y.Doc(), seeded(1)]
   const text = doc.getText()
   while (text.length < TEXT_LENGTH) {
     text.insert(Math.floor(random() * text.length), 'twenty keys in a row')
   }
 
-  return [...Y.encodeStateAsUpdate(doc)]
+  return toText('small', doc)
+}
+
+/** Returns the text that the editing trace leaves, with its whole history of deletions. */
+function largeText(): Text {
+  const doc = new Y.Doc()
+  type(doc, loadTrace(1))
+
+  return toText('large', doc)
+}
+
+function toText(name: string, doc: Y.Doc): Text {
+  return { name, length: doc.getText().length, update: [...Y.encodeStateAsUpdate(doc)] }
 }
 
 /** Lets the writer paste the text, and waits until the reader has received and stored it. */
-async function shareText(writer: Page, reader: Page): Promise<void> {
+async function shareText(writer: Page, reader: Page, text = smallText()): Promise<void> {
   await call(reader, 'shownAt', 0)
-  await call(writer, 'paste', initialText())
-  await call(reader, 'shownAt', TEXT_LENGTH)
-  await Promise.all([call(reader, 'saved'), sleep(SETTLE_MS)])
+  await call(writer, 'paste', text.update)
+  await call(reader, 'shownAt', text.length)
+  await Promise.all([call(writer, 'saved'), sleep(SETTLE_MS)])
 }
 
 /** Opens a writer and a reader for each library, on this machine and without TLS. */
@@ -165,6 +184,14 @@ export const typing: Benchmark = {
   },
 }
 
+interface Opening {
+  readonly text: Text
+  readonly isOffline?: boolean
+
+  /** True for a browser that has neither the document nor the page's scripts. */
+  readonly isFirst?: boolean
+}
+
 export const reopening: Benchmark = {
   name: 'reopen',
   async run(effort) {
@@ -172,49 +199,72 @@ export const reopening: Benchmark = {
     const { internet, urlOf } = await openStage(stack, 'document', STORING, BROADBAND)
     const newWriter = await openBrowser(stack, await internet.launchOptions('host'))
     const newTab = await openProfile(stack, await internet.launchOptions('guest'))
-    const query = { name: 'text' }
+    const newDevice = await openBrowser(stack, await internet.launchOptions('guest'))
+    const [small, large] = [smallText(), largeText()]
 
     progress.show('opening the documents')
-    await byName(STORING, async (library) => {
-      await using writer = await newWriter()
-      await using reader = await newTab()
-      await writer.goto(urlOf(library, 'host', query))
-      await reader.goto(urlOf(library, 'guest', query))
-      await shareText(writer, reader)
-    })
-
-    /** Opens the document in a new tab, and returns how long the text took to appear. */
-    async function reopen(library: (typeof STORING)[number], isOffline: boolean): Promise<number> {
-      await using tab = await newTab()
-      await using _outage = isOffline ? await internet.disconnect(tab) : undefined
-      await sleep(NEW_TAB_MS)
-
-      await tab.goto(urlOf(library, 'guest', query))
-      return (await call(tab, 'shownAt', TEXT_LENGTH)) - (await call(tab, 'loadedAt'))
+    for (const text of [small, large]) {
+      await byName(STORING, async (library) => {
+        await using writer = await newWriter()
+        await using reader = await newTab()
+        await writer.goto(urlOf(library, 'host', { name: text.name }))
+        await reader.goto(urlOf(library, 'guest', { name: text.name }))
+        await shareText(writer, reader, text)
+      })
     }
 
-    async function measure(name: string, title: string, isOffline: boolean): Promise<Row> {
-      const reopeningsPerRun = effort === QUICK ? 1 : REOPENINGS_PER_RUN
+    /** Opens the document in a new tab, and returns how long the text took to appear. */
+    async function open(library: (typeof STORING)[number], opening: Opening): Promise<number> {
+      const { text, isOffline, isFirst } = opening
+      await using tab = await (isFirst ? newDevice() : newTab())
+      await using _outage = isOffline ? await internet.disconnect(tab) : undefined
+      await sleep(NEW_TAB_MS)
+      await tab.goto(urlOf(library, 'guest', { name: text.name }))
+
+      return (await call(tab, 'shownAt', text.length)) - (await call(tab, 'loadedAt'))
+    }
+
+    async function measure(name: string, title: string, max: number, opening: Opening): Promise<Row> {
+      const openingsPerRun = effort === QUICK ? 1 : OPENINGS_PER_RUN
       const samples = await inTurns(STORING, effort.rounds, async (library) => {
         const times: number[] = []
-        while (times.length < reopeningsPerRun) {
-          times.push(await reopen(library, isOffline))
+        while (times.length < openingsPerRun) {
+          times.push(await open(library, opening))
         }
 
         return median(times)
       })
 
-      const goals = [{ max: 1.2, relativeTo: 'y-websocket' }]
-      return { name, title, unit: 'ms', samples, goals, caveats: caveatsOf(internet.caveat) }
+      const goals = [{ max, relativeTo: 'y-websocket' }]
+      const isGenerated = opening.text === large && process.env.WAYPOST_EDITING_TRACE === undefined
+      const caveats = caveatsOf(internet.caveat, isGenerated ? 'The text is a generated one.' : undefined)
+
+      return { name, title, unit: 'ms', samples, goals, caveats }
     }
 
     // Chromium caches a script's compiled code when it runs for the second time.
     progress.show('warming up')
-    await byName(STORING, (library) => reopen(library, false))
+    await byName(STORING, (library) => open(library, { text: small }))
 
     return [
-      await measure('reopen/online', 'Reopening a document', false),
-      await measure('reopen/offline', 'Reopening a document offline', true),
+      await measure('reopen/online', 'Reopening a document', 1, { text: small }),
+      await measure('reopen/offline', 'Reopening a document offline', 1, { text: small, isOffline: true }),
+      await measure('reopen/large', 'Reopening a large document', 1.15, { text: large }),
+      await measure('reopen/first', 'Opening it on a new device', 1.9, { text: large, isFirst: true }),
     ]
   },
+}
+
+/** Measures what each library's page loads, including Yjs. */
+export async function measureDocumentScripts(stack: AsyncDisposableStack): Promise<Row> {
+  const pairs = await openPairs(stack)
+  await sleep(SCRIPT_COUNTED_MS)
+
+  return {
+    name: 'script/document',
+    title: "All scripts of a page with a room's document",
+    unit: 'kB',
+    samples: await byName(LIBRARIES, async (name) => [(await loadedBytes(pairs[name].reader)) / 1_000]),
+    goals: [{ max: 130 }],
+  }
 }

@@ -9,6 +9,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { brotliCompressSync, gzipSync } from 'node:zlib'
 import { build, type Rolldown } from 'vite'
+import type { Page } from 'playwright-core'
 import { writePackageScripts } from '../scripts/package-scripts.ts'
 import { dist, root } from '../scripts/paths.ts'
 import { cached, progress } from './benchmark.ts'
@@ -129,4 +130,15 @@ export async function serveSite(pages: readonly string[]): Promise<Site> {
       server.close()
     },
   }
+}
+
+/** A page's scripts are counted after this long, so that those which load later are included. */
+export const SCRIPT_COUNTED_MS = 10_000
+
+/** Returns the gzipped bytes of all scripts that the page has loaded. */
+export async function loadedBytes(page: Page): Promise<number> {
+  const urls = await page.evaluate(() => {
+    return performance.getEntriesByType('resource').map(({ name }) => name)
+  })
+  return [...new Set(urls)].reduce((sum, url) => sum + gzipBytesOf(new URL(url).pathname), 0)
 }

@@ -1,13 +1,9 @@
 // Long runs that check that a document's cost follows its content, and not its history.
-//
-// WAYPOST_EDITING_TRACE names a gzipped sequential trace from
-// https://github.com/josephg/editing-traces. Without it, a similar trace is generated.
 
-import { mkdtempDisposableSync, readFileSync } from 'node:fs'
+import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { gunzipSync } from 'node:zlib'
 import * as Y from 'yjs'
 import { openPrivateDocument } from '../../client/documents/index.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -17,64 +13,10 @@ import { Random } from '../sim/random.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun } from '../support/long-run.ts'
 import { connect } from '../support/relay-client.ts'
+import { BURST_MS, loadTrace, type } from './editing-trace.ts'
 import { downloadByUrl } from './reader/main.ts'
 
-type Patch = readonly [index: number, deleted: number, inserted: string]
-
-/** Five seconds of typing, which become one entry. */
-interface Burst {
-  readonly atMs: number
-  readonly patches: Patch[]
-}
-
-const BURST_MS = 5 * SECOND
 const OPENINGS = 11
-
-function loadTrace(seed: number): Burst[] {
-  const path = process.env.WAYPOST_EDITING_TRACE
-  if (path === undefined) {
-    return generateTrace(new Random(seed))
-  }
-
-  const bursts: Burst[] = []
-  for (const { time, patches } of JSON.parse(gunzipSync(readFileSync(path)).toString()).txns) {
-    const last = bursts.at(-1)
-    if (last !== undefined && Date.parse(time) < last.atMs + BURST_MS) {
-      last.patches.push(...patches)
-    } else {
-      bursts.push({ atMs: Date.parse(time), patches })
-    }
-  }
-
-  return bursts
-}
-
-function generateTrace(random: Random): Burst[] {
-  const words = 'a few more words '
-  let atMs = 0
-
-  return Array.from({ length: 8_000 }, (_, count) => {
-    atMs += random.chance(0.003) ? 96 * HOUR : BURST_MS
-    const index = random.below(count * 7 + 1)
-    return {
-      atMs,
-      patches: [
-        [index, 0, words],
-        [index + 2, words.length - 7, ''],
-      ],
-    }
-  })
-}
-
-function type(doc: Y.Doc, bursts: readonly Burst[]): void {
-  const text = doc.getText()
-  doc.transact(() => {
-    for (const [index, deleted, inserted] of bursts.flatMap(({ patches }) => patches)) {
-      text.delete(index, deleted)
-      text.insert(index, inserted)
-    }
-  })
-}
 
 /** An admin types the trace, while the second member never opens the document. */
 export const trace: LongRun = {
