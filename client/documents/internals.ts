@@ -3,7 +3,16 @@
 import type { PrivateDocument } from './api.ts'
 import { getApplicationDocument } from './handles.ts'
 
-export { createAbsolutePositionFromRelativePosition, createRelativePositionFromJSON, createRelativePositionFromTypeIndex, type Doc, encodeStateAsUpdate, type RelativePosition, relativePositionToJSON, type YText } from './yjs.ts'
+export {
+  createAbsolutePositionFromRelativePosition,
+  createRelativePositionFromJSON,
+  createRelativePositionFromTypeIndex,
+  type Doc,
+  encodeStateAsUpdate,
+  type RelativePosition,
+  relativePositionToJSON,
+  type YText,
+} from './yjs.ts'
 
 /**
  * Resolves once the client is ready, `id` is set, and `doc` has everything that this device has

@@ -52,7 +52,9 @@ export class DocBinding {
 
   readonly #doc: Y.Doc
   readonly #listener: DocListener
-  #applying: { hasChanged: boolean; onChange: ((update: Uint8Array) => void) | undefined } | undefined
+  #applying:
+    | { hasChanged: boolean; onChange: ((update: Uint8Array) => void) | undefined }
+    | undefined
   #isCleanup = false
 
   constructor(doc: Y.Doc, listener: DocListener) {

@@ -4,12 +4,12 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
-import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import {
   listDocuments,
   openPrivateDocument,
   type PrivateDocument,
 } from '../../client/documents/index.ts'
+import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import { LogConnection } from '../../client/documents/log-connection.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'

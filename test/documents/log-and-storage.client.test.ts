@@ -7,7 +7,6 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import {
   listDocuments,
   openDocument,
@@ -15,6 +14,7 @@ import {
   type PrivateDocument,
   type SharedDocument,
 } from '../../client/documents/index.ts'
+import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'

@@ -3,7 +3,6 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { Doc } from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import {
   dismissDocument,
   type ListedDocument,
@@ -12,6 +11,7 @@ import {
   type PrivateDocument,
   watchDocuments,
 } from '../../client/documents/index.ts'
+import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -15,7 +15,18 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors
 import { orAborted, SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { problemError } from '../../../protocol/documents/problems.ts'
-import { type Attachment, type AttachmentCallOptions, type AttachmentTransferOptions, attachFile, attachReference, type FileSealer, type OwningDocument, type QueuedFile, remove, UploadQueue } from '../../attachments/index.ts'
+import {
+  type Attachment,
+  type AttachmentCallOptions,
+  type AttachmentTransferOptions,
+  attachFile,
+  attachReference,
+  type FileSealer,
+  type OwningDocument,
+  type QueuedFile,
+  remove,
+  UploadQueue,
+} from '../../attachments/index.ts'
 import { getFeatureHost } from '../../core/index.ts'
 import { withTabLock } from '../../core/internals.ts'
 import type { Replica } from '../replica.ts'
@@ -160,7 +171,9 @@ export class QueuedFiles {
   refresh(): Promise<void> {
     return this.#readings.run(async () => {
       const folder = queueFolder(this.#replica.id)
-      const stored = await getFeatureHost(this.#replica.host.waypost, 'attachments').storage.list(folder)
+      const stored = await getFeatureHost(this.#replica.host.waypost, 'attachments').storage.list(
+        folder,
+      )
       const knownIds = this.#entryIds
       this.#entryIds = stored.map(([key]) => key.slice(folder.length))
 
@@ -453,24 +466,24 @@ export class QueuedFiles {
     return {
       id: replica.id,
       room: replica.members.room?.name,
-    async asWriter(signal, send) {
-      if (replica.status.role === 'read') {
-        throw problemError('read-only')
-      }
-
-      try {
-        await send(replica.members.self.accessKey)
-      } catch (error) {
-        if (!(error instanceof WaypostError) || error.code !== 'not-allowed') {
-          throw error
+      async asWriter(signal, send) {
+        if (replica.status.role === 'read') {
+          throw problemError('read-only')
         }
 
-        // The edge may not know a new document yet, or our key may just have been rotated. Syncing
-        // fixes both, and otherwise rejects with the real cause, such as `removed`.
-        await replica.syncEdits({ signal })
-        await send(replica.members.self.accessKey)
-      }
-    },
+        try {
+          await send(replica.members.self.accessKey)
+        } catch (error) {
+          if (!(error instanceof WaypostError) || error.code !== 'not-allowed') {
+            throw error
+          }
+
+          // The edge may not know a new document yet, or our key may just have been rotated. Syncing
+          // fixes both, and otherwise rejects with the real cause, such as `removed`.
+          await replica.syncEdits({ signal })
+          await send(replica.members.self.accessKey)
+        }
+      },
+    }
   }
-}
 }

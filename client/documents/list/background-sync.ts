@@ -16,7 +16,11 @@ import {
   type RoundOutcome,
 } from '../../../protocol/documents/background-sync.ts'
 import { wallClockMs } from '../../core/index.ts'
-import { leaseClockMs as clockIncludingSleepMs, getEdges, withTabLock } from '../../core/internals.ts'
+import {
+  leaseClockMs as clockIncludingSleepMs,
+  getEdges,
+  withTabLock,
+} from '../../core/internals.ts'
 import { type DocumentAccess, deriveMemberAccess, findRoomAccess } from '../access.ts'
 import { parseId } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'
@@ -238,7 +242,10 @@ async function deriveAccess(
   }
 }
 
-function judgeSync({ status, hasNothingToUpload }: Replica): 'done' | 'failed' | 'deleted' | 'give-up' {
+function judgeSync({
+  status,
+  hasNothingToUpload,
+}: Replica): 'done' | 'failed' | 'deleted' | 'give-up' {
   const { isSynced, syncProblem, refusal } = status
 
   // A file that the edge has refused stays in its queue, so the next regular round tries it again.
@@ -246,7 +253,8 @@ function judgeSync({ status, hasNothingToUpload }: Replica): 'done' | 'failed' |
     return 'done'
   }
 
-  const mayPass = syncProblem === undefined || syncProblem === 'quota' || refusal?.isPermanent === false
+  const mayPass =
+    syncProblem === undefined || syncProblem === 'quota' || refusal?.isPermanent === false
   if (mayPass) {
     return 'failed'
   }
@@ -255,7 +263,10 @@ function judgeSync({ status, hasNothingToUpload }: Replica): 'done' | 'failed' |
 }
 
 /** Records the check date of a document that cannot be synced, so that others get their turn. */
-async function giveUp({ host: { storage, report } }: OpenDocuments, id: string): Promise<SyncResult> {
+async function giveUp(
+  { host: { storage, report } }: OpenDocuments,
+  id: string,
+): Promise<SyncResult> {
   try {
     await storage.commit(new Map([[FOLDERS.checked + id, encodeCbor([wallClockMs()], 'date')]]))
     return 'done'

@@ -238,7 +238,9 @@ export class Catalogue {
 
     // A document's share fills in a missing name or sender.
     const details = getShareDetails(doc)
-    const items = new Map([...listing.items].map(([id, item]) => [id, { ...details.get(id), ...item }]))
+    const items = new Map(
+      [...listing.items].map(([id, item]) => [id, { ...details.get(id), ...item }]),
+    )
 
     const { status } = replica
     const hasEdgeAnswered = status.isSynced || status.problem !== undefined
@@ -263,12 +265,12 @@ export class Catalogue {
       return
     }
 
-      // The edge announces a deletion as a share without content.
-      if (share.sealed.length > 0) {
-        this.#sharesByKey.set(shareKey(share), share)
-      } else {
-        this.#sharesByKey.delete(shareKey(share))
-      }
+    // The edge announces a deletion as a share without content.
+    if (share.sealed.length > 0) {
+      this.#sharesByKey.set(shareKey(share), share)
+    } else {
+      this.#sharesByKey.delete(shareKey(share))
+    }
 
     this.onSharesChange()
   }
@@ -346,7 +348,11 @@ export class Catalogue {
   }
 }
 
-function applyNote(oldItem: CatalogueItem | undefined, note: CatalogueNote, day: number): CatalogueItem {
+function applyNote(
+  oldItem: CatalogueItem | undefined,
+  note: CatalogueNote,
+  day: number,
+): CatalogueItem {
   const days = [...new Set([...(oldItem?.days ?? []), day])]
     .sort((a, b) => a - b)
     .slice(-HISTORY_DAYS)
@@ -360,7 +366,11 @@ function applyNote(oldItem: CatalogueItem | undefined, note: CatalogueNote, day:
 // ---- what it lists ------------------------------------------------------------------------------
 
 /** `shares` are oldest first. */
-function buildListing(allItems: ReadonlyMap<string, CatalogueItem>, shares: readonly ReceivedShare[], erasedIds: ReadonlySet<string>): DocumentListing {
+function buildListing(
+  allItems: ReadonlyMap<string, CatalogueItem>,
+  shares: readonly ReceivedShare[],
+  erasedIds: ReadonlySet<string>,
+): DocumentListing {
   const items = new Map<string, CatalogueItem>()
   const erasedItems = new Map<string, CatalogueItem>()
   const namesById = new Map<string, string | undefined>()
@@ -426,7 +436,12 @@ interface SyncLimits {
  * Keeps a replica connected until it is fully synced, cannot sync, or the time is up. It then calls
  * `inspect`, and closes the replica.
  */
-export async function runSync<Result>(documents: OpenDocuments, replica: Replica, limits: SyncLimits, inspect: () => Promise<Result>): Promise<Result> {
+export async function runSync<Result>(
+  documents: OpenDocuments,
+  replica: Replica,
+  limits: SyncLimits,
+  inspect: () => Promise<Result>,
+): Promise<Result> {
   try {
     await documents.connect(replica, { timeoutMs: limits.timeoutMs })
     await waitUntilDone(replica, limits)
@@ -439,9 +454,13 @@ export async function runSync<Result>(documents: OpenDocuments, replica: Replica
 }
 
 /** Rejects after the timeout, unless `waitsForDownload` or the upload of a file renews it. */
-async function waitUntilDone(replica: Replica, { timeoutMs, waitsForDownload }: SyncLimits): Promise<void> {
+async function waitUntilDone(
+  replica: Replica,
+  { timeoutMs, waitsForDownload }: SyncLimits,
+): Promise<void> {
   const getProgress = () => replica.connection?.progress ?? 0
-  const isDone = () => replica.status.syncError || (replica.status.isSynced && replica.hasNothingToUpload)
+  const isDone = () =>
+    replica.status.syncError || (replica.status.isSynced && replica.hasNothingToUpload)
 
   for (;;) {
     const progressBefore = getProgress()

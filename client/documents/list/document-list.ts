@@ -9,7 +9,13 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { type CallOptions, checkOptions, type Waypost, wallClockMs, within } from '../../core/index.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type Waypost,
+  wallClockMs,
+  within,
+} from '../../core/index.ts'
 import { getEdges } from '../../core/internals.ts'
 import { type DocumentAccess, findAccess } from '../access.ts'
 import type { ListedDocument, ListListener, ListOptions } from '../api.ts'
@@ -18,7 +24,15 @@ import { reportUncaught } from '../local-document.ts'
 import type { Membership } from '../members/membership.ts'
 import { Sharing } from '../members/sharing.ts'
 import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
-import { Catalogue, type CatalogueContents, deleteShare, displayName, type ReceivedShare, readStoredCatalogue, syncCatalogue } from './catalogue.ts'
+import {
+  Catalogue,
+  type CatalogueContents,
+  deleteShare,
+  displayName,
+  type ReceivedShare,
+  readStoredCatalogue,
+  syncCatalogue,
+} from './catalogue.ts'
 import type { CatalogueItem } from './notes.ts'
 
 /** How long `listDocuments` waits for changes to the list from the identity's other devices. */
@@ -66,11 +80,11 @@ export async function watchDocuments(
     replica.doc.on('update', queueUpdate)
     replica.events.add('status', queueUpdate)
     stopWatchingNotes = documents.notes.onStored(queueUpdate)
-  queueUpdate()
+    queueUpdate()
 
-  if (!signal.aborted) {
-    await new Promise((resolve) => signal.addEventListener('abort', resolve))
-  }
+    if (!signal.aborted) {
+      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+    }
   } finally {
     stopWatchingNotes?.()
     await replica.close()
@@ -183,13 +197,13 @@ export async function dismissDocument(
 
   const documents = getOpenDocuments(waypost)
   await within('dismissDocument', { ...options, closed: documents.host.signal }, async () => {
-  const { items } = await readStoredCatalogue(documents)
+    const { items } = await readStoredCatalogue(documents)
     const item = items.get(toBase64url(id))
-  if (item !== undefined && !item.isUnlisted) {
-    throw new WaypostError('not-found', 'this document is not a pending share', {
-      hint: 'To take it off the list, open it with `listed: false`.',
-    })
-  }
+    if (item !== undefined && !item.isUnlisted) {
+      throw new WaypostError('not-found', 'this document is not a pending share', {
+        hint: 'To take it off the list, open it with `listed: false`.',
+      })
+    }
 
     await deleteShare(documents, toBase64url(id))
   })
@@ -207,19 +221,23 @@ export async function undeleteDocument(
   const documents = getOpenDocuments(waypost)
   getEdges(documents.host).forgetRefusal()
 
-  await within('undeleteDocument', { ...options, closed: documents.host.signal }, async (signal) => {
-    const { access, origin } = await findAccess(documents.host, target)
-    const members = await undeleteAtEdge(documents, access, { ...options, signal })
+  await within(
+    'undeleteDocument',
+    { ...options, closed: documents.host.signal },
+    async (signal) => {
+      const { access, origin } = await findAccess(documents.host, target)
+      const members = await undeleteAtEdge(documents, access, { ...options, signal })
 
-  // Put the document back into this user's own list.
-  const listEntry = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
-    documents.notes.add(access, origin.name ? { ...listEntry, name: origin.name } : listEntry)
+      // Put the document back into this user's own list.
+      const listEntry = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
+      documents.notes.add(access, origin.name ? { ...listEntry, name: origin.name } : listEntry)
 
-    const wasEverDeleted = members.roster.deletionCount > 0
-    if (wasEverDeleted && members.role === 'admin') {
-      await notifyMembers(documents, members, origin.name)
-    }
-  })
+      const wasEverDeleted = members.roster.deletionCount > 0
+      if (wasEverDeleted && members.role === 'admin') {
+        await notifyMembers(documents, members, origin.name)
+      }
+    },
+  )
 }
 
 /** We drop `creation`, which would let the replica create a new, empty document instead. */
@@ -243,7 +261,9 @@ export async function undeleteAtEdge(
 
     return replica.members
   } catch (error) {
-    throw (error as WaypostError).code === 'deleted' ? refusedUndeletionError(replica.members) : error
+    throw (error as WaypostError).code === 'deleted'
+      ? refusedUndeletionError(replica.members)
+      : error
   } finally {
     await replica.close()
   }

@@ -16,7 +16,17 @@ import { getOpenDocuments, type OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
 import { FOLDERS, MARK } from '../storage/keys.ts'
 import type { Doc } from '../yjs.ts'
-import { type CatalogueContents, getItems, getShareDetails, isInherited, isOpenedByName, markInherited, notSyncedError, readStoredCatalogue, syncCatalogue } from './catalogue.ts'
+import {
+  type CatalogueContents,
+  getItems,
+  getShareDetails,
+  isInherited,
+  isOpenedByName,
+  markInherited,
+  notSyncedError,
+  readStoredCatalogue,
+  syncCatalogue,
+} from './catalogue.ts'
 
 /** Followed by a peer id. Marks that this device has copied its version of the old catalogues. */
 const HAS_INHERITED = 'inherited/'

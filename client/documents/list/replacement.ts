@@ -21,7 +21,14 @@ const MOVE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
 /** If a document's sync ends with one of these, it will not accept the move later either. */
-const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal']
+const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
+  'removed',
+  'deleted',
+  'refused',
+  'unverified',
+  'too-large',
+  'internal',
+]
 
 interface DocumentToMove {
   readonly id: string
@@ -211,7 +218,10 @@ async function moveDocument(
 }
 
 /** Returns undefined while the move is in progress. */
-function judgeMove(replica: Replica, { isUnopened }: DocumentToMove): MoveOutcome | Error | undefined {
+function judgeMove(
+  replica: Replica,
+  { isUnopened }: DocumentToMove,
+): MoveOutcome | Error | undefined {
   const { roster, slot } = replica.members
   const { syncProblem, refusal, rotationResult } = replica.status
 
@@ -221,8 +231,8 @@ function judgeMove(replica: Replica, { isUnopened }: DocumentToMove): MoveOutcom
       return 'moved'
     }
 
-  // Only an admin can replace the document's keys, so that the old identity can read no more. For
-  // an unopened document we do not wait for that, because it would download the content.
+    // Only an admin can replace the document's keys, so that the old identity can read no more. For
+    // an unopened document we do not wait for that, because it would download the content.
     if (slot?.role !== 'admin' || isUnopened || rotationResult === 'not-allowed') {
       return 'unrotated'
     }

@@ -45,7 +45,12 @@ export class MemberList implements DocumentMembers {
   #userIdsJson = ''
 
   /** `name` is undefined if the document was opened by its URL. */
-  constructor(documents: OpenDocuments, replica: Replica, name: string | undefined, onChange: () => void) {
+  constructor(
+    documents: OpenDocuments,
+    replica: Replica,
+    name: string | undefined,
+    onChange: () => void,
+  ) {
     this.#documents = documents
     this.#replica = replica
     this.#name = name
@@ -83,7 +88,11 @@ export class MemberList implements DocumentMembers {
   }
 
   /** Appends the entries that `build` returns, until it has none left. */
-  #change(what: string, build: (changes: RosterChanges) => Promise<LogEntry | undefined>, limits?: CallOptions): Promise<void> {
+  #change(
+    what: string,
+    build: (changes: RosterChanges) => Promise<LogEntry | undefined>,
+    limits?: CallOptions,
+  ): Promise<void> {
     const replica = this.#replica
     return replica.changeRoster(what, async () => build(await replica.loadRosterChanges()), limits)
   }
@@ -126,7 +135,11 @@ export class MemberList implements DocumentMembers {
   async #addUser(user: UserRecord, role: Role, limits: CallOptions): Promise<void> {
     const share = await (await this.#loadSharing()).prepareShare(user)
     const previousIds = user.previousIds.map(parsePeerId)
-    await this.#change('add', (changes) => changes.addMember(share.identity, role, previousIds), limits)
+    await this.#change(
+      'add',
+      (changes) => changes.addMember(share.identity, role, previousIds),
+      limits,
+    )
 
     // If the member has since moved to another key, this identity is not in the roster.
     if (this.#replica.members.roster.find(share.identity.id) !== undefined) {
@@ -229,7 +242,8 @@ export class MemberList implements DocumentMembers {
    */
   #checkRemoved(slots: readonly RosterSlot[]): void {
     const isUsedInvitation = (slot: RosterSlot) =>
-      slot.invitation !== undefined && this.#replica.members.roster.endingEntryOf(slot)?.kind === 'join'
+      slot.invitation !== undefined &&
+      this.#replica.members.roster.endingEntryOf(slot)?.kind === 'join'
 
     if (slots.length === 0 || slots.some(isUsedInvitation)) {
       const problem = 'remove: there is no such member or unused invitation'
@@ -253,7 +267,11 @@ export class MemberList implements DocumentMembers {
       replica.isDeleting = false
     }
 
-    await withDeadline(this.#withdrawShares(replica.members.roster.members), WITHDRAW_WAIT_MS, () => {})
+    await withDeadline(
+      this.#withdrawShares(replica.members.roster.members),
+      WITHDRAW_WAIT_MS,
+      () => {},
+    )
     await this.#documents.erasing
   }
 

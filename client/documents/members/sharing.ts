@@ -8,7 +8,13 @@ import { seal } from '../../../protocol/core/crypto/hpke.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SHARE_NAME_LENGTH_MAX, shareContext } from '../../../protocol/documents/shares.ts'
 import type { UserRecord } from '../../../protocol/users/directory.ts'
-import { fetchKeys, getUsers, requestDirectory, type UserKeys, type Users } from '../../users/index.ts'
+import {
+  fetchKeys,
+  getUsers,
+  requestDirectory,
+  type UserKeys,
+  type Users,
+} from '../../users/index.ts'
 import { deleteShare, listedName, syncCatalogue } from '../list/catalogue.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 
@@ -34,28 +40,28 @@ export class Sharing {
     return this.users.requireRecord(userId, { bypassCache: true })
   }
 
-/** Resolves to the ids of all identities that a user has or had, trusted or not. */
+  /** Resolves to the ids of all identities that a user has or had, trusted or not. */
   async listPeerIds(userId: string): Promise<string[]> {
     const { users } = this
 
-  // This device remembers (pins) one identity for each user. If the directory has a newer one, that
-  // awaits the application's approval.
-  const pinned = await users.requirePin(userId, { bypassCache: true })
-  const unapproved = pinned.change
-  const identities = unapproved === undefined ? [pinned] : [pinned, unapproved]
+    // This device remembers (pins) one identity for each user. If the directory has a newer one, that
+    // awaits the application's approval.
+    const pinned = await users.requirePin(userId, { bypassCache: true })
+    const unapproved = pinned.change
+    const identities = unapproved === undefined ? [pinned] : [pinned, unapproved]
 
-  return identities.flatMap((identity) => {
-    const formerPeerIds = users.pins.table.listFormerKeys(identity)
-    return [...formerPeerIds, identity.id]
-  })
-}
+    return identities.flatMap((identity) => {
+      const formerPeerIds = users.pins.table.listFormerKeys(identity)
+      return [...formerPeerIds, identity.id]
+    })
+  }
 
   /** Fetches the user's published keys. Call `send` once the user is a member. */
   async prepareShare(user: UserRecord) {
     const documents = this.#documents
     const keys = await fetchKeys(documents.host, documents.edge, user)
 
-  // If the catalogue has no name for the document either, it is shared with an empty one.
+    // If the catalogue has no name for the document either, it is shared with an empty one.
     const name = this.#name ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), this.#id)
 
     return {
@@ -72,18 +78,18 @@ export class Sharing {
     const { host, edge } = this.#documents
     const document = this.#id
 
-  const plaintext = utf8(name.slice(0, SHARE_NAME_LENGTH_MAX))
-  const body = await seal(host.suite, to.sealingKey, plaintext, shareContext(document))
-  if (body === undefined) {
-    throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`, {
-      hint: 'That user has to replace their identity.',
-    })
-  }
+    const plaintext = utf8(name.slice(0, SHARE_NAME_LENGTH_MAX))
+    const body = await seal(host.suite, to.sealingKey, plaintext, shareContext(document))
+    if (body === undefined) {
+      throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`, {
+        hint: 'That user has to replace their identity.',
+      })
+    }
 
-  // `room` selects the token for the request, which must be the one that covers this document.
-  const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
-  await requestDirectory(edge, `v1/documents/${document}/shares/${to.id}`, init)
-}
+    // `room` selects the token for the request, which must be the one that covers this document.
+    const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
+    await requestDirectory(edge, `v1/documents/${document}/shares/${to.id}`, init)
+  }
 
   withdrawShare(peerId: string): Promise<void> {
     return deleteShare(this.#documents, this.#id, peerId)

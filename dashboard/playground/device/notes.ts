@@ -1,7 +1,15 @@
 // The shared notes: a Yjs text that records who wrote what, and where each user's caret is.
 
 import type { RoomDocument } from '../../../client/documents/index.ts'
-import { createAbsolutePositionFromRelativePosition, createRelativePositionFromJSON, createRelativePositionFromTypeIndex, type Doc, type RelativePosition, relativePositionToJSON, type YText } from '../../../client/documents/internals.ts'
+import {
+  createAbsolutePositionFromRelativePosition,
+  createRelativePositionFromJSON,
+  createRelativePositionFromTypeIndex,
+  type Doc,
+  type RelativePosition,
+  relativePositionToJSON,
+  type YText,
+} from '../../../client/documents/internals.ts'
 
 /** A piece of text by one author. The initial text has none. */
 export interface AuthoredText {

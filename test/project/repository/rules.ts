@@ -113,7 +113,10 @@ export const imports: Rule = (sources) =>
           return []
         }
 
-        if (source.path === 'client/documents/peers/awareness.ts' && specifier.startsWith('y-protocols/')) {
+        if (
+          source.path === 'client/documents/peers/awareness.ts' &&
+          specifier.startsWith('y-protocols/')
+        ) {
           return []
         }
 

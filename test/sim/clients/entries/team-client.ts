@@ -10,7 +10,6 @@ export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { BlockFetcher } from '../../../../client/dht/block-fetcher.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
-export { syncClosedDocuments } from '../../../../client/documents/list/background-sync.ts'
 export {
   deriveMemberAccess,
   deriveMemberKeys,
@@ -30,6 +29,7 @@ export {
   undeleteDocument,
   watchDocuments,
 } from '../../../../client/documents/index.ts'
+export { syncClosedDocuments } from '../../../../client/documents/list/background-sync.ts'
 export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
 export { joinGame } from '../../../../client/games/index.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
