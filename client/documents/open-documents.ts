@@ -257,6 +257,8 @@ export class OpenDocuments {
     replica.signal.addEventListener('abort', () => {
       noteOpening()
       if (local.saved !== 'edge' && !local.hasEditsAtRisk) {
+        // A room's document has not started the schedule, which ignores requests until it runs.
+        this.syncInBackground({ kind: 'used' })
         this.syncInBackground({ kind: 'closedWithUnsentEdits' })
       }
     })

@@ -101,6 +101,7 @@ export class Replica {
   /** The edits that each call of `sync()` waits for. */
   readonly #awaitedEdits = new Set<Coverage>()
 
+  #isStarted = false
   #socket: LogSocket | undefined
   #closing: Promise<void> | undefined
 
@@ -143,6 +144,8 @@ export class Replica {
 
   connect(): void {
     const { local, host } = this
+    this.#isStarted = true
+    local.copy.saveRole(this.status.role)
 
     local.onFilesChange = () =>
       void this.loadFiles()
@@ -252,10 +255,13 @@ export class Replica {
     this.status = status
 
     local.role = this.members.role
-    local.copy.saveRole(status.role)
 
-    if (status.isSynced && !before?.isSynced) {
-      local.copy.markSynced(wallClockMs())
+    // During a move we act as another identity, whose lack of a role must not replace the stored one.
+    if (this.#isStarted) {
+      local.copy.saveRole(status.role)
+      if (status.isSynced && !before?.isSynced) {
+        local.copy.markSynced(wallClockMs())
+      }
     }
 
     if (before?.hasRosterConflict && !status.hasRosterConflict) {

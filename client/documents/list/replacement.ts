@@ -198,7 +198,7 @@ async function moveDocument(
       })
     })
 
-    // Unlike `connect()`, this leaves the queued files alone.
+    // Unlike `connect()`, this leaves the queued files and the stored role alone.
     replica.dispatch({ kind: 'connect' })
 
     const limits = { closed: host.signal, timeoutMs: MOVE_TIMEOUT_MS }

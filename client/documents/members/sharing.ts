@@ -5,6 +5,7 @@ import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { seal } from '../../../protocol/core/crypto/hpke.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { SHARE_NAME_LENGTH_MAX, shareContext } from '../../../protocol/documents/shares.ts'
 import type { UserRecord } from '../../../protocol/users/directory.ts'
@@ -91,7 +92,7 @@ export class Sharing {
     await requestDirectory(edge, `v1/documents/${document}/shares/${to.id}`, init)
   }
 
-  withdrawShare(peerId: string): Promise<void> {
+  withdrawShare(peerId: PeerId): Promise<void> {
     return deleteShare(this.#documents, this.#id, peerId)
   }
 }

@@ -186,6 +186,8 @@ export const features: Rule = (sources) =>
       }),
     )
 
+const DOCUMENT_INTERNALS = 'client/documents/internals.ts'
+
 function featureProblem(path: string, target: string): string | undefined {
   const [from, to] = [locationOf(path), locationOf(target)]
   if (!DIVIDED.includes(to.layer) || to.part === undefined || to.part === 'core') {
@@ -197,7 +199,9 @@ function featureProblem(path: string, target: string): string | undefined {
   }
 
   // The playground's devices run an application, which imports the package's entry points.
-  if (path.startsWith('dashboard/playground/device/') && target === `client/${to.part}/index.ts`) {
+  // In place of Yjs itself, they import what the documents re-export.
+  const isEntry = target === `client/${to.part}/index.ts` || target === DOCUMENT_INTERNALS
+  if (path.startsWith('dashboard/playground/device/') && isEntry) {
     return undefined
   }
 
@@ -225,7 +229,8 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  if (from.part === 'mail-history' && target === 'client/documents/internals.ts') {
+  const usesInternals = from.part === 'mail-history' || from.part === 'node'
+  if (usesInternals && target === DOCUMENT_INTERNALS) {
     return undefined
   }
 
