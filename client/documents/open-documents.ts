@@ -339,13 +339,17 @@ export class OpenDocuments {
     const isDue = ([id, checkedAtMs]: [string, number]) =>
       !this.isOpen(id) && wallClockMs() >= checkedAtMs + DOCUMENT_KEEP_ALIVE_MS
 
-    return (await this.findStrandedWork()).size > 0 || [...(await this.listCheckDates())].some(isDue)
+    return (
+      (await this.findStrandedWork()).size > 0 || [...(await this.listCheckDates())].some(isDue)
+    )
   }
 
   /** Resolves to when the edge last answered this device about each document, by its id. */
   async listCheckDates(): Promise<Map<string, number>> {
     const entries = await this.host.storage.list(FOLDERS.checked)
-    return new Map(entries.map(([key, date]) => [documentIdInKey(key), decodeCbor(date)[0] as number]))
+    return new Map(
+      entries.map(([key, date]) => [documentIdInKey(key), decodeCbor(date)[0] as number]),
+    )
   }
 
   /**
@@ -391,7 +395,8 @@ async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise
 
     // A caller without a time limit also waits for the end of a temporary refusal. A replaced
     // identity is refused until the application starts another client, however.
-    const isTemporary = refusal?.isPermanent === false && refusal.error.reason !== 'identity-replaced'
+    const isTemporary =
+      refusal?.isPermanent === false && refusal.error.reason !== 'identity-replaced'
     const keepsTrying = isTemporary && limits?.timeoutMs === Infinity
 
     return isSynced || hasEnded || (finalProblems.includes(problem) && !keepsTrying)
@@ -410,7 +415,9 @@ async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise
       ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
       : 'this user is not a member of the document'
 
-    throw new WaypostError('not-allowed', message, { hint: 'Ask an admin to add or invite the user.' })
+    throw new WaypostError('not-allowed', message, {
+      hint: 'Ask an admin to add or invite the user.',
+    })
   }
 
   return true

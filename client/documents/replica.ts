@@ -127,7 +127,13 @@ export class Replica {
     this.#options = options
 
     this.live = new LiveFrames(this, presence ?? new DocumentPresence())
-    this.machine = new SyncMachine({ members, content: local, schema, wantsUndelete, random: Math.random })
+    this.machine = new SyncMachine({
+      members,
+      content: local,
+      schema,
+      wantsUndelete,
+      random: Math.random,
+    })
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
 
     local.shareEdit = (update) => this.live.shareEdit(update)
@@ -314,12 +320,16 @@ export class Replica {
 
     buildChange: async (change) => (await this.loadRosterChanges())[change](),
     buildForCall: (call) => call.build().catch((error: Error) => error),
-    appendRosterEntry: (entry, firstUnreadSeq = 0) => this.#log.append({ entry }, { firstUnreadSeq }),
+    appendRosterEntry: (entry, firstUnreadSeq = 0) =>
+      this.#log.append({ entry }, { firstUnreadSeq }),
     appendRun: (run) => this.#log.appendRun(run),
 
     mergeEdits: () => {
       const { local } = this
-      return mergeOldest([...local.copy.pending].filter(isInNextEntry), local.encodeUnloggedContent())
+      return mergeOldest(
+        [...local.copy.pending].filter(isInNextEntry),
+        local.encodeUnloggedContent(),
+      )
     },
 
     appendEdit: (update) => this.#log.appendEdit(update, this.#options.schema ?? 0),
@@ -336,17 +346,22 @@ export class Replica {
     // that it damages a Y.Doc would lose them. We therefore try it on a scratch Y.Doc first.
     const hasContentToLose = copy.rows.length + copy.pending.size > 0
     const isUsableCheckpoint = (update: Uint8Array) =>
-      opened.isOwnCheckpoint || (isWellFormed(update) && !(hasContentToLose && wouldDamageDoc([update])))
+      opened.isOwnCheckpoint ||
+      (isWellFormed(update) && !(hasContentToLose && wouldDamageDoc([update])))
 
     const checkpoint = opened.checkpoint && emptyUnless(opened.checkpoint, isUsableCheckpoint)
     const edits = opened.edits.map((row) => emptyUnless(row, isWellFormed))
 
     const lastReplacedSeq = page.isRestart ? Infinity : checkpoint?.seq
-    const omittedBytes = lastReplacedSeq === undefined ? 0 : this.#replaceRows(lastReplacedSeq, checkpoint)
+    const omittedBytes =
+      lastReplacedSeq === undefined ? 0 : this.#replaceRows(lastReplacedSeq, checkpoint)
     copy.addRows(edits)
 
     const rows = checkpoint ? [checkpoint, ...edits] : edits
-    this.live.apply(rows.map(({ update }) => update), 'edge')
+    this.live.apply(
+      rows.map(({ update }) => update),
+      'edge',
+    )
 
     return checkpoint ? omittedBytes : 0
   }
@@ -526,17 +541,29 @@ export class Replica {
   }
 
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
-  async changeRoster(what: string, build: RosterCall['build'], options?: CallOptions): Promise<void> {
+  async changeRoster(
+    what: string,
+    build: RosterCall['build'],
+    options?: CallOptions,
+  ): Promise<void> {
     if (this.status.role === undefined) {
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',
       })
     }
 
-    await this.runCall(what, ({ signal }) => this.#waitForCall('changeRoster', { build }, signal), options)
+    await this.runCall(
+      what,
+      ({ signal }) => this.#waitForCall('changeRoster', { build }, signal),
+      options,
+    )
   }
 
-  async #waitForCall(kind: 'sync' | 'changeRoster', task: SyncCall | RosterCall, signal: AbortSignal) {
+  async #waitForCall(
+    kind: 'sync' | 'changeRoster',
+    task: SyncCall | RosterCall,
+    signal: AbortSignal,
+  ) {
     const { promise, ...waiting } = Promise.withResolvers<void>()
     const call = { ...task, ...waiting }
 
