@@ -241,7 +241,7 @@ export async function undeleteDocument(
 }
 
 /** We drop `creation`, which would let the replica create a new, empty document instead. */
-export async function undeleteAtEdge(
+async function undeleteAtEdge(
   documents: OpenDocuments,
   { creation: _, ...keys }: DocumentAccess,
   limits: CallOptions = {},
