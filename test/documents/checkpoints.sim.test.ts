@@ -1,304 +1,349 @@
 // Tests compaction, backups and the dropping of old envelopes, with members who are absent or
-// hostile. The real client and log server run in the simulator.
+// hostile.
 
 import { describe, expect, it } from 'vitest'
 import * as Y from 'yjs'
-import type { Replica } from '../../client/documents/replica.ts'
-import { applyUpdates } from '../../client/documents/updates.ts'
-import { DAY_MS, KIB, MIB } from '../../protocol/core/base/units.ts'
+import { encode, u64 } from '../../protocol/core/base/codec.ts'
+import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { RESTORE_WINDOW_MS } from '../../protocol/documents/compaction.ts'
-import { encodeLogEntry, parseLogEntry } from '../../protocol/documents/entry.ts'
+import {
+  encodedSize,
+  KEY_ENVELOPE_BYTES,
+  parseLogEntry,
+} from '../../protocol/documents/entry.ts'
+import { documentFrame, parseDocumentFrame, parsePage } from '../../protocol/documents/frames.ts'
 import { REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
-import { SimulatedDevice } from './simulation/device.ts'
-import { SimulatedDocument } from './simulation/document.ts'
-import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'
+import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'
+import { DAY, errorCode, MINUTE, SECOND } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import { EMPTY_UPDATE, harmfulUpdate, updateOf } from './hostile-updates.ts'
+import { crash, frameKind, startScene, sync, type } from './scene.ts'
 
-const EMPTY_STATE = Y.encodeStateAsUpdate(new Y.Doc())
+async function setUp(vars: Record<string, unknown> = {}) {
+  const { scene, team, log, ada } = await startScene({ vars })
+  const mallory = await HostileClient.admit(scene, 'mallory', 'write')
 
-const replica = (device: SimulatedDevice) => device.replica as Replica
-const body = (device: SimulatedDevice) => replica(device).doc.getText('body')
-const close = (device: SimulatedDevice) => device.kill(...device.tabs)
+  /** Mallory replaces the log, up to its last entry or the one at this index of its tail. */
+  async function forge(content: Uint8Array, { isSealed = true, index = -1 } = {}) {
+    // Only an admin may compact the log just after an admin has read it.
+    await team.advance(REMOVAL_PAUSE_MS + SECOND)
+    await mallory.appendEdit(EMPTY_UPDATE)
 
-async function setUp(settings: Partial<SimulatedDocument['edge']['settings']> = {}) {
-  const document = await SimulatedDocument.create(1)
-  const { edge, owner: ada } = document
-  Object.assign(edge.settings, settings)
-  edge.hibernate()
-  const mallory = (await document.admit('mallory', 'write', HostileDevice)) as HostileDevice
-
-  /** Appends one entry for each piece of text. */
-  async function type(device: SimulatedDevice, pieces: Iterable<string>) {
-    for (const piece of pieces) {
-      body(device).insert(body(device).length, piece)
-      await document.settle([device])
-    }
-
-    await document.pass(REMOVAL_PAUSE_MS + 2_000)
+    const upTo = log.tail.at(index)
+    expect(await mallory.appendCheckpoint(content, { isSealed, upTo })).toBe('ok')
   }
 
-  async function reopen(device: SimulatedDevice) {
-    close(device)
-    await device.openTab()
-    await document.settle([device])
-  }
+  const openPhone = (user = 'ada') => scene.open(team.device(user, 'phone'))
+  const stateOf = ({ document }: DocumentCopy) => team.sdk.Y.encodeStateAsUpdate(document.doc)
 
-  /** Mallory replaces the log, and keeps her own device from repairing it. */
-  async function forge(content: Uint8Array, options?: { isSealed?: boolean; row?: number }) {
-    const before = edge.server.log.checkpoint.seq
-    replica(mallory).storedCopy.addPending = () => {}
-    mallory.appendEdit(replica(mallory), EMPTY_STATE)
-    await document.pass(2_000)
-    mallory.appendCheckpoint(replica(mallory), content, options)
-    await document.pass(2_000)
-    expect(edge.server.log.checkpoint.seq).toBeGreaterThan(before)
-  }
+  return { scene, team, log, ada, mallory, forge, openPhone, stateOf }
+}
 
-  async function textAt(dateMs: number, device = ada) {
-    const [version] = await Promise.all([
-      replica(device)
-        .logSync.readVersion(Math.ceil(dateMs))
-        .catch((error) => error),
-      document.pass(5_000),
-    ])
-
-    if (version instanceof Error) {
-      throw version
-    }
-
-    const doc = new Y.Doc()
-    applyUpdates(doc, version.updates)
-    return doc.getText('body').toString()
-  }
-
-  async function remove({ access }: Pick<SimulatedDevice, 'access'>) {
-    const admin = replica(ada)
-    document.changeRoster(admin, () => admin.membership.changes.remove(access.self.id, 0))
-    await document.pass(5_000)
-  }
-
-  async function newDevice({ access }: SimulatedDevice) {
-    const device = new SimulatedDevice(document, 'phone', access)
-    await reopen(device)
-    return device
-  }
-
-  return { document, edge, ada, mallory, type, reopen, forge, textAt, remove, newDevice }
+async function textAt(admin: DocumentCopy, dateMs: number): Promise<string> {
+  const version = await admin.run((document) => document.versionAt(new Date(dateMs)))
+  return version.doc.getText().toString()
 }
 
 describe('compaction', () => {
   it('lets a lone writer save indefinitely, although another ignores the requests', async () => {
-    const { document, edge, ada, mallory, type, newDevice } = await setUp()
-    const bob = await document.admit('bob', 'write')
-    close(ada)
+    const { scene, team, log, ada, mallory, openPhone } = await setUp()
+    const bob = await scene.admit('bob', 'write')
+    await crash(ada)
+    await team.advance(REMOVAL_PAUSE_MS)
 
-    await type(mallory, 'm'.repeat(25))
+    for (let client = 1; client <= 25; client++) {
+      await mallory.appendEdit(updateOf(client, (doc) => doc.getText().insert(0, 'm')))
+    }
+
     await type(bob, 'b'.repeat(100))
+    await team.advance(5 * SECOND)
 
-    expect(edge.server.log.size.tailBytes).toBeLessThan(70 * KIB)
-    expect(edge.rows.values.size).toBeLessThan(80)
-    expect(body(await newDevice(ada)).length).toBe(125)
+    expect(log.head.total - log.checkpoint.total).toBeLessThan(70 * KIB)
+    expect(log.backUp().size).toBeLessThan(80)
+    expect((await openPhone()).text).toHaveLength(125)
   })
 
   it('works for content that fills most of the size limit', async () => {
-    const { ada, type, newDevice } = await setUp({ bytesMax: 200_000 })
+    const { ada, openPhone } = await setUp({ DOCUMENT_BYTES_MAX: 200_000 })
 
-    await type(ada, ['x'.repeat(160_000), ...'y'.repeat(15)])
-    expect(body(await newDevice(ada)).length).toBe(160_015)
+    for (const piece of ['x'.repeat(160_000), ...'y'.repeat(15)]) {
+      await ada.append(piece)
+    }
+
+    expect((await openPhone()).text).toHaveLength(160_015)
+  })
+
+  it('makes room in a document at its size limit, which then accepts the waiting edits', async () => {
+    const { scene, log, ada } = await setUp()
+    scene.configure({ DOCUMENT_BYTES_MAX: log.bytes + 15_000 })
+
+    for (const letter of 'abcdefgh') {
+      await ada.append(letter)
+    }
+
+    expect(log.checkpoint.seq).toBeGreaterThan(0)
   })
 
   it("refuses a reader's checkpoint", async () => {
-    const { document, edge, ada, type } = await setUp()
-    const eve = (await document.admit('eve', 'read', HostileDevice)) as HostileDevice
+    const { scene, team, log, ada } = await setUp()
+    const eve = await HostileClient.admit(scene, 'eve', 'read')
     await type(ada, 'a')
+    await team.advance(REMOVAL_PAUSE_MS + SECOND)
 
-    eve.appendCheckpoint(replica(eve), EMPTY_STATE)
-    await document.pass(5_000)
-    expect(edge.server.log.checkpoint.seq).toBe(0)
+    expect([await eve.appendCheckpoint(EMPTY_UPDATE), log.checkpoint.seq]).toEqual([
+      'not-allowed',
+      0,
+    ])
   })
 
   it('does not let a writer delay its removal by replacing what the admin downloads', async () => {
-    const { document, edge, ada, mallory, forge } = await setUp()
-    close(ada)
+    const { scene, team, log, ada, mallory, forge } = await setUp()
+    await crash(ada)
     await forge(new Uint8Array(1_000 * KIB), { isSealed: false })
 
-    const { replica: admin } = await ada.openTab()
-    document.changeRoster(admin, () => admin.membership.changes.remove(mallory.access.self.id, 0))
-    const { seq } = edge.server.log.checkpoint
-    mallory.appendEdit(replica(mallory), EMPTY_STATE)
-    await document.pass(500)
-    mallory.appendCheckpoint(replica(mallory), EMPTY_STATE)
-    await document.pass(5_000)
+    let isDownloading = false
+    scene.wire(ada).toEdge = (frame, pass) => {
+      isDownloading ||= frameKind(frame) === 'downloadCheckpoint'
+      pass(frame)
+    }
 
-    expect(edge.server.log).toMatchObject({ checkpoint: { seq }, roster: { epoch: 1 } })
+    const tab = await scene.openTab('ada')
+    tab.page.downlink.bytesPerSecond = 300 * KIB
+    const { document } = await openCopy(tab, scene.url)
+    tab.start(() => document.members.remove(mallory.tab.waypost.id))
+    await team.until(() => isDownloading)
+
+    await mallory.appendEdit(EMPTY_UPDATE)
+    expect(await mallory.appendCheckpoint(EMPTY_UPDATE)).toBe('stale')
+
+    await team.advance(10 * SECOND)
+    expect(log.roster.epoch).toBe(1)
+  })
+
+  it('lets a background sync go on with a download that outlasts its timeout', async () => {
+    const { scene, team, ada } = await setUp()
+    await type(ada, ['x'.repeat(MIB)])
+    await ada.close()
+    await team.advance(MINUTE)
+
+    const phone = await scene.openTab(team.device('ada', 'phone'))
+    phone.page.downlink.bytesPerSecond = 16 * KIB
+    await phone.run((waypost) => team.sdk.listDocuments(waypost))
+    await team.advance(3 * MINUTE)
+    phone.device.goOffline()
+
+    expect((await openCopy(phone, scene.url)).text).toHaveLength(MIB)
   })
 })
 
 describe('a false checkpoint', () => {
   // Covers memry#1489, in which a snapshot deleted updates that it did not contain.
   it.each([
-    { what: 'leaves out content', content: () => EMPTY_STATE, isSealed: true },
+    { what: 'leaves out content', content: () => EMPTY_UPDATE, isSealed: true },
     { what: 'cannot be decrypted', content: () => new Uint8Array(50), isSealed: false },
     { what: 'is malformed', content: () => Uint8Array.of(200), isSealed: true },
     {
       what: 'breaks Yjs',
-      content: (doc: Y.Doc) => Y.mergeUpdates([Y.encodeStateAsUpdate(doc), harmfulUpdate()]),
+      content: (state: Uint8Array) => Y.mergeUpdates([state, harmfulUpdate()]),
       isSealed: true,
     },
   ])(
     'that $what blocks no newcomer, and the next writer repairs it',
     async ({ content, isSealed }) => {
-      const { document, ada, mallory, type, reopen, forge } = await setUp()
-      const invitation = await document.invite('write')
+      const { scene, team, ada, forge, stateOf } = await setUp()
+      const invitation = await scene.invite('write')
       await type(ada, ['good'])
-      close(ada)
-      await forge(content(replica(mallory).doc), { isSealed })
-      close(mallory)
+      await crash(ada)
+      await forge(content(stateOf(ada)), { isSealed })
 
-      const bob = await document.admit('bob', invitation)
-      await document.pass(1_000)
-      await reopen(bob)
+      // A checkpoint that breaks Yjs damages the copy that meets it first.
+      const tab = await scene.openTab('bob')
+      await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, invitation))
+      await team.advance(5 * SECOND)
+      tab.crash()
+
+      const bob = await scene.open('bob')
       await type(bob, '!')
-      await reopen(ada)
-      await document.settle([ada, bob])
+      const repairer = await scene.open('ada')
+      await team.advance(10 * SECOND)
+      await sync(repairer, bob)
 
-      expect(`${body(bob)}`).toMatch(/^(good!|!good)$/)
-      expect(`${body(ada)}`).toBe(`${body(bob)}`)
+      expect(bob.text).toMatch(/^(good!|!good)$/)
+      expect(repairer.text).toBe(bob.text)
     },
   )
 
   it('cannot fill the document for good', async () => {
-    const { document, ada, mallory, type, forge, remove, newDevice } = await setUp({
-      bytesMax: 200_000,
-    })
-    await document.pass(REMOVAL_PAUSE_MS)
+    const { scene, ada, mallory, forge, openPhone } = await setUp({ DOCUMENT_BYTES_MAX: 200_000 })
     await forge(new Uint8Array(200_000), { isSealed: false })
-    await remove(mallory)
+    await scene.remove(mallory)
 
-    await type(ada, 'ok')
-    expect(`${body(await newDevice(ada))}`).toBe('ok')
+    await type(ada, ['o'])
+    await ada.append('k')
+    expect((await openPhone()).text).toBe('ok')
   })
 
   it('cannot make a writer upload the document again and again', async () => {
-    const { document, edge, ada, mallory, type, forge, remove, newDevice } = await setUp()
+    const { scene, team, log, ada, mallory, forge, openPhone } = await setUp()
     await type(ada, ['x'.repeat(MIB)])
 
-    const totalBefore = edge.server.log.head.total
+    const totalBefore = log.head.total
     for (let round = 0; round < 10; round++) {
-      await forge(EMPTY_STATE)
-      await document.pass(REMOVAL_PAUSE_MS)
-      void replica(ada).logSync.sync(new AbortController().signal)
-      await document.pass(REMOVAL_PAUSE_MS)
+      await forge(EMPTY_UPDATE)
+      await team.advance(REMOVAL_PAUSE_MS)
+      await errorCode(ada.run((document) => document.sync({ timeoutMs: REMOVAL_PAUSE_MS })))
     }
 
-    expect(edge.server.log.head.total - totalBefore).toBeLessThan(5 * MIB)
-    expect(replica(ada).logSync.problem).toBe('quota')
+    expect(log.head.total - totalBefore).toBeLessThan(5 * MIB)
+    expect(ada.document.error?.code).toBe('quota')
 
-    await remove(mallory)
-    await document.settle([ada])
-    expect(body(await newDevice(ada)).length).toBe(MIB)
+    await scene.remove(mallory)
+    await team.advance(MINUTE)
+    expect((await openPhone()).text).toHaveLength(MIB)
   })
 
   it('cannot shorten the first backup by ending early', async () => {
-    const { document, ada, type, forge, textAt, newDevice } = await setUp()
+    const { team, ada, forge, openPhone } = await setUp()
     await type(ada, 'good')
-    const goodAtMs = document.world.nowMs
-    close(ada)
+    const goodAtMs = team.world.nowMs
+    await crash(ada)
 
-    for (const row of [0, 1, -1, -1]) {
-      await forge(EMPTY_STATE, { row })
+    for (const index of [0, 1, -1, -1]) {
+      await forge(EMPTY_UPDATE, { index })
     }
 
-    expect(await textAt(goodAtMs, await newDevice(ada))).toBe('good')
+    expect(await textAt(await openPhone(), goodAtMs)).toBe('good')
   })
 })
 
 describe('backups', () => {
   it("outlast a year of a writer's checkpoints, and a week of the admin's own", async () => {
-    const { document, edge, ada, mallory, type, reopen, forge, textAt, remove } = await setUp({
-      checkpointEntries: 4,
+    const { scene, team, ada, mallory, forge, stateOf } = await setUp({
+      TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4,
     })
-    await type(mallory, 'go')
+    await mallory.appendEdit(updateOf(1, (doc) => doc.getText().insert(0, 'go')))
     await type(ada, ['od'])
-    const goodAtMs = document.world.nowMs
-    close(ada)
+    const goodAtMs = team.world.nowMs
+    await crash(ada)
 
-    body(mallory).delete(0, 4)
-    await document.settle([mallory])
+    const erased = updateOf(1_000, (doc) => {
+      Y.applyUpdate(doc, stateOf(ada))
+      doc.getText().delete(0, 4)
+    })
+    await mallory.appendEdit(erased)
 
     for (let month = 0; month < 12; month++) {
-      await forge(Y.encodeStateAsUpdate(replica(mallory).doc))
-      await document.pass(30 * DAY_MS)
-      edge.hibernate()
+      await forge(erased)
+      mallory.tab.device.suspend()
+      await team.advance(30 * DAY)
+      mallory.tab.device.resume()
     }
 
-    await expect(textAt(goodAtMs, mallory)).rejects.toMatchObject({ code: 'not-allowed' })
+    await team.advance(MINUTE)
+    const readVersion = documentFrame('readVersion', 0, encode(u64, goodAtMs))
+    expect(await mallory.request(readVersion)).toBe('not-allowed')
 
-    await reopen(ada)
-    await remove(mallory)
-    await document.pass(RESTORE_WINDOW_MS - DAY_MS)
-    await type(ada, 'unsuspecting')
-    expect(`${body(ada)}`).toBe('unsuspecting')
-    expect(await textAt(goodAtMs)).toBe('good')
+    const remover = await scene.open('ada')
+    await scene.remove(mallory)
+    await crash(remover, mallory)
+    await team.advance(RESTORE_WINDOW_MS - DAY)
 
-    await document.pass(DAY_MS)
-    await type(ada, ' still')
-    await expect(textAt(goodAtMs)).rejects.toMatchObject({ code: 'not-found' })
+    const early = await scene.open('ada')
+    await type(early, 'unsuspecting')
+    expect([early.text, await textAt(early, goodAtMs)]).toEqual(['unsuspecting', 'good'])
+
+    await crash(early)
+    await team.advance(DAY)
+
+    const late = await scene.open('ada')
+    await type(late, ' still')
+    await team.advance(5 * SECOND)
+    expect(await errorCode(textAt(late, goodAtMs))).toBe('not-found')
   })
 })
 
 describe('key envelopes', () => {
   async function withHistory() {
     const steps = await setUp()
-    const { document, ada, mallory, type, remove } = steps
-    const bob = await document.admit('bob', 'write')
+    const { scene, ada, mallory } = steps
+    const bob = await scene.admit('bob', 'write')
     await type(ada, 'a')
-    await remove(mallory)
-    await remove(await document.admit('carol', 'write'))
-    await document.settle([ada, bob])
+    await scene.remove(mallory)
+    await scene.remove(await HostileClient.admit(scene, 'carol', 'write'))
+    await sync(ada, bob)
+    await crash(ada, bob)
 
     return { ...steps, bob }
   }
 
-  const countEnvelopes = (entries: Uint8Array[]) =>
-    entries.flatMap((bytes) => parseLogEntry(bytes).envelopes).length
-
   it('are stored only for the current members, at the edge and on devices', async () => {
-    const { edge, bob } = await withHistory()
-    edge.hibernate()
+    const { scene, log, bob } = await withHistory()
+    const stored = [...log.backUp()].filter(([key]) => key.startsWith('roster/'))
+    const entries = stored.map(([, row]) => parseLogEntry((row as { bytes: Uint8Array }).bytes))
+    expect(entries.flatMap(({ envelopes }) => envelopes)).toHaveLength(2)
 
-    const onDevice = [...bob.values].filter(([key]) => key.startsWith('roster/'))
-    expect(countEnvelopes(onDevice.map(([, bytes]) => bytes))).toBe(2)
-    expect(countEnvelopes(edge.server.log.roster.entries.map(encodeLogEntry))).toBe(2)
+    // Apart from the roster, Bob's copy holds one letter.
+    const rosterBytes = entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
+    const rows = bob.tab.device.disk.rows.filter(({ rowKey }) => rowKey.includes(scene.id))
+    const bytesOnDevice = rows.reduce((sum, { bytes }) => sum + (bytes?.length ?? 0), 0)
+    expect(bytesOnDevice).toBeGreaterThan(rosterBytes / 2)
+    expect(bytesOnDevice).toBeLessThan(rosterBytes + 2 * KEY_ENVELOPE_BYTES)
   })
 
   it('and covered signatures are not needed to refill an edge that has lost its data', async () => {
-    const { document, edge, ada, bob, reopen, newDevice } = await withHistory()
-    const phone = await newDevice(bob)
-    const { entries } = replica(phone).membership.roster
-    expect(entries.some(({ signature }) => signature.length === 0)).toBe(true)
+    const { scene, team, log, openPhone } = await withHistory()
+    const phone = team.device('bob', 'phone')
 
-    await document.pass(1_000)
-    close(ada)
-    close(bob)
-    edge.restart(new Map())
-    await reopen(phone)
-    expect(`${body(await newDevice(ada))}`).toBe('a')
+    const served: Uint8Array[] = []
+    scene.wire(phone).toClient = (bytes, pass) => {
+      const frame = parseDocumentFrame(bytes)
+      served.push(...(frame?.kind === 'page' ? parsePage(frame.payload).roster : []))
+      pass(bytes)
+    }
+
+    await crash(await openPhone('bob'))
+    expect(served.some((bytes) => parseLogEntry(bytes).signature.length === 0)).toBe(true)
+
+    log.restore(new Map())
+    await crash(await openPhone('bob'))
+    expect((await openPhone()).text).toBe('a')
   })
 
   it('come back after somebody has passed an entry on without them', async () => {
-    const { document, edge, ada, bob, reopen } = await withHistory()
-    close(ada)
-    close(bob)
-    const { roster } = edge.server.log
-    roster.setEnvelopes(roster.version - 1, [])
+    const { scene, team, log } = await withHistory()
+    log.dropNewestEnvelopes()
 
-    const phone = new SimulatedDevice(document, 'phone', bob.access)
-    await phone.openTab()
-    await document.pass(5_000)
-    expect(replica(phone).logSync.refusal?.error.code).toBe('unverified')
+    const tab = await scene.openTab(team.device('bob', 'phone'))
+    const document = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, scene.url))
+    await team.advance(5 * SECOND)
+    expect(document.error?.code).toBe('unverified')
 
-    await reopen(ada)
-    await document.settle([phone])
-    expect(`${body(phone)}`).toBe('a')
+    await scene.open('ada')
+    await team.until(() => document.doc.getText().toString() === 'a')
+  })
+
+  it('must have arrived before a promoted reader invites anybody', async () => {
+    const { scene, team, log, ada } = await setUp()
+    const bob = await scene.admit('bob', 'read')
+    scene.wire(bob).cut()
+    await scene.changeRole(bob, 'admin')
+    await crash(ada)
+
+    log.dropNewestEnvelopes()
+    scene.wire(bob).mend()
+    const { version } = log.roster
+    await team.advance(5 * SECOND)
+
+    // With the keys that he has, Bob would pass on a reader's as those of a writer.
+    const invite = () => bob.run(({ members }) => members.invite('write'))
+    expect(await errorCode(invite())).not.toBe('none')
+    expect(log.roster.version).toBe(version)
+
+    const admin = await scene.open('ada')
+    await team.until(() => bob.document.state === 'online')
+    const guest = await scene.open('guest', await invite())
+    scene.wire(guest).toEdge = (frame, pass) => frameKind(frame) === 'append' || pass(frame)
+    await guest.append('live', 'device')
+    await admin.expectText('live')
   })
 })

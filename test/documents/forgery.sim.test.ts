@@ -2,181 +2,168 @@
 // relays whatever they send.
 
 import { expect, it } from 'vitest'
-import * as Y from 'yjs'
-import type { Replica } from '../../client/documents/replica.ts'
-import type { LogClient } from '../../durable-objects/documents/log-client.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import type { Role } from '../../client/documents/index.ts'
 import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
-import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { type DocumentRole, encodeLogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { link, SimulatedDevice } from './simulation/device.ts'
-import { SimulatedDocument } from './simulation/document.ts'
-import { FORBIDDEN, forbiddenUpdate } from './simulation/hostile-device.ts'
+import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'
+import { errorCode, SECOND } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import { FORBIDDEN_UPDATE, hasForbiddenEdit } from './hostile-updates.ts'
+import { appendedKind, crash, insert, resultFrame, startScene, sync, type } from './scene.ts'
 
-const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
-const keysOf = (device: SimulatedDevice) => replicaOf(device).membership.keys as EpochKeys
-const isFooled = (device: SimulatedDevice) => replicaOf(device).doc.getMap('marks').has(FORBIDDEN)
+const isFooled = ({ document }: DocumentCopy) => hasForbiddenEdit(document.doc)
+
+const forgeLive = async (keys: EpochKeys, isSigned = true) =>
+  documentFrame('edit', 0, await keys.sealLive(FORBIDDEN_UPDATE, isSigned))
 
 /** Ada is the admin, Bob is an honest reader, and Eve is hostile. */
-async function create(role: DocumentRole) {
-  const document = await SimulatedDocument.create(1)
-  const { owner: ada, edge } = document
-  await document.settle([ada])
-  const [bob, eve] = [await document.admit('bob', 'read'), await document.admit('eve', role)]
-  await document.settle([ada, bob])
-  const admin = replicaOf(ada)
-  const relay = async (frame: Uint8Array) => {
-    for (const client of edge.server.clients) {
-      client.send(documentFrame('edit', 0, frame))
-    }
+async function setUp(role: Role) {
+  const { scene, team, log, ada } = await startScene()
+  const bob = await scene.admit('bob', 'read')
+  const eve = await HostileClient.admit(scene, 'eve', role)
+  await sync(ada, bob)
 
-    await document.pass(1_000)
+  const relay = async (frame: Uint8Array) => {
+    scene.broadcast(frame)
+    await team.advance(SECOND)
   }
 
-  const changeRole = ({ access }: SimulatedDevice, to: DocumentRole) =>
-    document.changeRoster(admin, () =>
-      admin.membership.changes.addMember(
-        admin.membership.roster.find(access.self.id) as RosterSlot,
-        to,
-        0,
-      ),
-    )
-
-  return { document, edge, admin, ada, bob, eve, relay, changeRole }
+  return { scene, team, log, ada, bob, eve, relay }
 }
 
-it("ignores a reader's live edits, with or without a signature", async () => {
-  const { ada, bob, eve, relay } = await create('read')
+it.each([
+  { role: 'read', isAccepted: false },
+  { role: 'write', isAccepted: true },
+] as const)('shows a live edit only if a writer has made it ($role)', async (each) => {
+  const { ada, bob, eve, relay } = await setUp(each.role)
   for (const isSigned of [false, true]) {
-    await relay(await keysOf(eve).sealLive(forbiddenUpdate(), isSigned))
+    await relay(await forgeLive(eve.keys, isSigned))
   }
 
-  expect([ada, bob].map(isFooled)).toEqual([false, false])
+  expect([ada, bob].map(isFooled)).toEqual([each.isAccepted, each.isAccepted])
 })
 
-it.each([
-  { role: 'read', deniedRights: 0, appended: 0 },
-  { role: 'write', deniedRights: DENIED.send, appended: 0 },
-  { role: 'write', deniedRights: 0, appended: 1 },
-] as const)(
-  'the edge appends $appended edits for the role $role with the denied rights $deniedRights',
-  async ({ role, deniedRights, appended }) => {
-    const { document, edge, eve } = await create(role)
-    const { membership, logSync } = replicaOf(eve)
-    for (const socket of edge.server.clients) {
-      socket.deniedRights = () => deniedRights
-    }
+it('the edge appends an edit only if both the role and the token allow it', async () => {
+  const { scene, log } = await startScene()
+  const attackers = [
+    await HostileClient.admit(scene, 'reader', 'read'),
+    await HostileClient.admit(scene, 'muted', 'write', { access: { rights: ['join'] } }),
+    await HostileClient.admit(scene, 'writer', 'write'),
+  ]
 
-    const edit = await membership.sign('edit', await keysOf(eve).seal('edit', forbiddenUpdate()))
-    logSync.send(documentFrame('append', 0, encodeLogEntry(edit)))
-    await document.pass(1_000)
+  const results: unknown[] = []
+  for (const attacker of attackers) {
+    results.push(await attacker.appendEdit(FORBIDDEN_UPDATE))
+  }
 
-    expect(edge.server.log.head.seq).toBe(appended)
-  },
-)
+  expect([results, log.head.seq]).toEqual([['not-allowed', 'not-allowed', 'ok'], 1])
+})
 
-it("shows a writer's keystrokes to a reader before they are in the log", async () => {
-  const { document, edge, ada, bob, eve, changeRole } = await create('write')
-  changeRole(eve, 'read')
-  await document.pass(5_000)
-  edge.settings.bytesMax = 0
-  edge.hibernate()
-  replicaOf(ada).doc.getText('body').insert(0, 'a')
-  await document.pass(1_000)
-  const texts = [bob, eve].map((device) => replicaOf(device).doc.getText('body').toString())
-  expect([texts, edge.server.log.head.seq]).toEqual([['a', 'a'], 0])
+it("shows a writer's keystrokes to readers before they are in the log", async () => {
+  const { scene, team, log, ada } = await startScene()
+  const readers = [await scene.admit('bob', 'read'), await scene.admit('cy', 'write')] as const
+  await scene.changeRole(readers[1], 'read')
+  await sync(...readers)
+
+  scene.wire(ada).toEdge = (frame, pass) => appendedKind(frame) || pass(frame)
+  await insert(ada, 'a')
+  await team.advance(SECOND)
+
+  expect([readers.map(({ text }) => text), log.head.seq]).toEqual([['a', 'a'], 0])
 })
 
 it.each(['demoted', 'removed'])(
   'ignores the live and backdated edits of a writer who was %s',
   async (how) => {
-    const { document, edge, admin, ada, bob, eve, relay, changeRole } = await create('write')
-    const old = keysOf(eve)
-    const backdated = await replicaOf(eve).membership.sign(
-      'edit',
-      await old.seal('edit', forbiddenUpdate()),
-    )
+    const { scene, log, ada, bob, eve, relay } = await setUp('write')
+    const oldKeys = eve.keys
+    const backdated = await eve.edit(FORBIDDEN_UPDATE)
 
-    if (how === 'demoted') {
-      changeRole(eve, 'read')
-    } else {
-      document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
+    await (how === 'demoted' ? scene.changeRole(eve, 'read') : scene.remove(eve))
+    await eve.catchUp()
+
+    for (const keys of [oldKeys, eve.keys]) {
+      await relay(await forgeLive(keys))
     }
 
-    await document.pass(5_000)
+    await log.forceEdit(backdated)
+    await type(ada, 'a')
+    await sync(bob)
 
-    for (const keys of [old, keysOf(eve)]) {
-      await relay(await keys.sealLive(forbiddenUpdate(), true))
-    }
-
-    const { log } = edge.server
-    const signatures = new EntrySignatures(document.suite, ada.access.id, log.roster)
-    log.append(backdated, await signatures.positionAfter(log.head, backdated), [], 0)
-    edge.cut()
-    await document.settle([ada, bob])
-    expect([ada, bob].map(isFooled)).toEqual([false, false])
+    expect([bob.text, ...[ada, bob].map(isFooled)]).toEqual(['a', false, false])
   },
 )
 
-it("ignores a reader's live edit while its victim is being promoted, and has the role but not yet the keys of a writer", async () => {
-  const { document, bob, eve, relay, changeRole } = await create('read')
-  replicaOf(bob).membership.openKeys = async () => {}
-  changeRole(bob, 'write')
-  await document.pass(5_000)
-  await relay(await keysOf(eve).sealLive(forbiddenUpdate(), true))
-  expect([replicaOf(bob).membership.isWriter, isFooled(bob)]).toEqual([true, false])
+it("ignores a reader's live edit while its victim has the role of a writer, but not yet the keys", async () => {
+  const { scene, team, bob, eve } = await setUp('read')
+  const forged = await forgeLive(eve.keys)
+
+  // Bob takes a while to decrypt his new keys, and gets forgeries all that time.
+  bob.tab.page.cryptoMs = 50
+  for (let afterMs = 0; afterMs < 2 * SECOND; afterMs += 5) {
+    team.world.after(afterMs, () => scene.wire(bob).inject(forged))
+  }
+
+  await scene.changeRole(bob, 'write')
+  await team.advance(30 * SECOND)
+
+  expect([bob.document.role, isFooled(bob)]).toEqual(['write', false])
 })
 
 it('does not report a demotion as done if the edge refuses the rotation that completes it', async () => {
-  const { document, edge, eve, changeRole } = await create('write')
-  const { roster } = edge.server.log
-  const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
-  socket.deniedRights = () => (roster.needsNewKeys ? DENIED.send : 0)
-  const change = changeRole(eve, 'read')
-  await document.pass(5_000)
-  expect([change.outcome, roster.epoch]).toEqual(['not-allowed', 0])
+  const { scene, log, ada, eve } = await setUp('write')
+  const wire = scene.wire(ada)
+  wire.toEdge = (frame, pass) =>
+    appendedKind(frame) === 'remove' ? wire.inject(resultFrame('not-allowed')) : pass(frame)
+
+  const code = await errorCode(scene.changeRole(eve, 'read'))
+  expect([code, log.roster.epoch]).toEqual(['not-allowed', 0])
 })
 
-it('exchanges nothing with a linked peer that uses an expired invitation as its identity', async () => {
-  const document = await SimulatedDocument.create(1)
-  const { owner: ada, edge } = document
-  replicaOf(ada).doc.getText('body').insert(0, 'secret')
-  await document.settle([ada])
-  const eve = new SimulatedDevice(document, 'eve', {
-    id: ada.access.id,
-    self: await document.invite('write'),
-  })
-  await eve.openTab()
-  await document.pass(1_000)
-  expect(keysOf(eve), 'Eve reads the roster while the invitation is valid').toBeDefined()
-  eve.kill(...eve.tabs)
-  ada.kill(...ada.tabs)
-  await document.pass(INVITATION_LIFETIME_MS + 1_000)
-  edge.unreachable.add('eve')
-  link(document, [await ada.openTab(), await eve.openTab()])
-  await document.pass(5_000)
-  Y.applyUpdate(replicaOf(eve).doc, forbiddenUpdate())
-  await document.pass(5_000)
-  expect([replicaOf(eve).doc.getText('body').toString(), isFooled(ada)]).toEqual(['', false])
+it.each([
+  { what: 'has joined', hasJoined: true },
+  { what: 'is an expired invitation', hasJoined: false },
+])('syncs with a linked peer only if it is a member (its key $what)', async ({ hasJoined }) => {
+  const { scene, team, ada } = await startScene({ hasLinks: true })
+  const bob = await scene.admit('bob', 'read')
+  await type(ada, ['secret'])
+
+  // An invitation's holder can use its key as an identity. Here, the identity is invited instead.
+  const admin = await HostileClient.admit(scene, 'admin', 'admin')
+  const { self } = await HostileClient.open(scene, await scene.openTab('eve'))
+  const invitation = hasJoined ? await admin.newKeys() : self
+  await admin.append(await admin.invite(invitation, 'write', team.world.nowMs))
+  if (hasJoined) {
+    await admin.append(await admin.takePlace('join', invitation, self))
+  }
+
+  await crash(ada, bob, admin)
+  team.device('eve').crash()
+  await team.advance(INVITATION_LIFETIME_MS + SECOND)
+
+  const victim = await scene.open('ada')
+  await openCopy(await scene.openTab('bob'), scene.url)
+  const eve = await HostileClient.open(scene, await scene.openTab('eve'))
+  await eve.linkTo(victim)
+  await eve.greet(victim)
+  await eve.tellSealed(victim, 'update', await eve.keys.seal('peer', FORBIDDEN_UPDATE))
+  await team.advance(5 * SECOND)
+
+  expect([eve.overheard.length > 0, isFooled(victim)]).toEqual([hasJoined, hasJoined])
 })
 
 it("known limit: a writer from whom the edge hides a removal appends the removed writer's edit as its own", async () => {
-  const { document, edge, admin, ada, eve } = await create('write')
-  const cy = await document.admit('cy', 'write')
-  const { number } = admin.membership.roster.find(cy.access.self.id) as RosterSlot
-  const socket = [...edge.server.clients].find(({ record }) => record.slot === number) as LogClient
-  const { send } = socket
-  socket.send = () => {}
-  const old = keysOf(eve)
-  document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
-  await document.pass(5_000)
-  expect(admin.membership.roster.epoch).toBe(1)
-  send(documentFrame('edit', 0, await old.sealLive(forbiddenUpdate(), true)))
-  await document.pass(1_000)
-  edge.cut()
-  await document.settle([cy, ada])
-  expect(isFooled(ada)).toBe(true)
+  const { scene, team, ada, eve } = await setUp('write')
+  const cy = await scene.admit('cy', 'write')
+  const wire = scene.wire(cy)
+
+  wire.toClient = () => {}
+  await scene.remove(eve)
+  wire.inject(await forgeLive(eve.keys))
+  await team.advance(SECOND)
+
+  wire.toClient = undefined
+  team.edge.restart(0)
+  await team.until(() => isFooled(ada))
 })

@@ -4,11 +4,9 @@
 
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import { memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import { encodeLogEntry } from '../../protocol/documents/entry.ts'
 import { checkpointBody, LOG_START } from '../../protocol/documents/entry-bodies.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
 import { digest } from '../core/crypto/golden.ts'
 import { Members } from './members.ts'
@@ -16,12 +14,12 @@ import { Members } from './members.ts'
 const members = new Members('golden document')
 const ada = await members.create()
 const bob = await members.admit(ada, 'write')
-await members.publish(await ada.changes.addMember(bob.slot as RosterSlot, 'read', 0))
-const successor = await members.open({ former: [bob.self] })
-await members.publish(await successor.changes.takeOver())
-await members.publish(await ada.changes.rotateIfDue(0))
+await members.publish(await ada.add(bob.slot, 'read'))
+const successor = await members.open()
+await members.publish(await successor.takePlace('replace', bob.self))
+await members.publish(await ada.remove([]))
 
-const keys = ada.keys as EpochKeys
+const { keys } = ada
 const update = utf8('an update')
 const checkpoint = await keys.seal('checkpoint', update)
 const name = { hash: await members.suite.hash.sha256(checkpoint), length: checkpoint.length }
@@ -32,11 +30,12 @@ const contents = {
   liveForWriters: await keys.sealLive(update, false),
   liveForReaders: await keys.sealLive(update, true),
 }
-await members.publish(await successor.changes.leave())
+await members.publish(await successor.sign('leave'))
 const { self: newcomer } = await members.open()
 const record = await memberRecord(members.suite, newcomer)
 const signature = await newcomer.key.sign(SEALING_KEY_CONTEXT, record.sealingKey)
-await members.publish(await ada.changes.addMember({ ...record, signature }, 'read', 0))
+const accessHash = members.suite.random(32)
+await members.publish(await ada.add({ ...record, accessHash }, 'read', { proof: signature }))
 
 it('matches the golden bytes of the roster', () => {
   expect(

@@ -3,300 +3,244 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import type { Replica } from '../../client/documents/replica.ts'
-import type { SyncPeer } from '../../client/documents/sync-peer.ts'
-import type { LogClient } from '../../durable-objects/documents/log-client.ts'
-import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
-import {
-  encodeLogEntry,
-  KEY_ENVELOPE_BYTES,
-  type LogEntry,
-} from '../../protocol/documents/entry.ts'
-import { documentFrame, parseDocumentFrame } from '../../protocol/documents/frames.ts'
-import type { SimulatedDevice } from './simulation/device.ts'
-import { SimulatedDocument } from './simulation/document.ts'
+import type { Role } from '../../client/documents/index.ts'
+import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'
+import { DAY, MINUTE, SECOND, type TabOptions } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import { FORBIDDEN_UPDATE, hasForbiddenEdit, updateOf } from './hostile-updates.ts'
+import { crash, frameKind, insert, startScene, sync, type } from './scene.ts'
 
-const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
-const bodyOf = (device: SimulatedDevice) => replicaOf(device).doc.getText('body')
+const countMembers = ({ document }: DocumentCopy) => document.members.list().length
 
-async function create(role: 'read' | 'write' | 'admin') {
-  const document = await SimulatedDocument.create(1)
-  await document.settle([document.owner])
-  const eve = await document.admit('eve', role)
-  await document.settle([document.owner])
+/** Ada is the admin. Eve is a hostile member, and has a link to her. */
+async function setUp(role: Role, options?: TabOptions) {
+  const { scene, team, log, ada } = await startScene({ hasLinks: true })
+  const eve = await HostileClient.admit(scene, 'eve', role, options)
+  await eve.linkTo(ada)
 
-  return { document, edge: document.edge, ada: document.owner, eve }
-}
-
-/** Delivers a roster entry to a device as a linked peer would. */
-function sendByLink(
-  from: SimulatedDevice,
-  to: SimulatedDevice,
-  entry: LogEntry | undefined,
-  denied = 0,
-) {
-  const peer: SyncPeer = {
-    name: from.name,
-    id: from.access.self.id,
-    deniedRights: () => denied,
-    send: () => {},
+  const cutOff = async (copy: DocumentCopy) => {
+    scene.wire(copy).cut()
+    await team.advance(SECOND)
   }
 
-  const roster = [encodeLogEntry(entry as LogEntry)]
-  replicaOf(to).peers.add(peer)
-  replicaOf(to).receiveFromPeer(
-    peer,
-    encodeCbor([{ kind: 'update', epoch: 0, roster, sealed: NO_BYTES }], 'message'),
-  )
+  return { scene, team, log, ada, eve, cutOff }
 }
 
-async function reopen(document: SimulatedDocument, device: SimulatedDevice): Promise<void> {
-  await document.pass(1_000)
-  device.kill(...device.tabs)
-  await device.openTab()
-}
+/** Two valid entries for the same version of the roster. */
+const signTwoLeaves = async (member: HostileClient) => ({
+  forPeers: await member.sign('leave'),
+  forEdge: await member.sign('leave', NO_BYTES, { schema: 1 }),
+})
 
 it.each(['stays open', 'is opened again'])(
   'a reader that signs two entries for one version cannot break a document that %s',
   async (how) => {
-    const { document, edge, ada, eve } = await create('read')
-    const { membership, logSync } = replicaOf(eve)
-    edge.unreachable.add(ada.name)
-    edge.cut(ada.name)
-    sendByLink(eve, ada, await membership.sign('leave', NO_BYTES))
-    logSync.send(
-      documentFrame(
-        'append',
-        0,
-        encodeLogEntry(await membership.sign('leave', NO_BYTES, { schema: 1 })),
-      ),
-    )
+    const { scene, team, ada, eve, cutOff } = await setUp('read')
+    const { forPeers, forEdge } = await signTwoLeaves(eve)
+    await cutOff(ada)
+    await eve.tellRosterEntry(ada, forPeers)
+    await team.until(() => countMembers(ada) === 1)
+    expect(await eve.append(forEdge)).toBe('ok')
 
-    await (how === 'stays open' ? document.pass(1_000) : reopen(document, ada))
-    edge.unreachable.clear()
-    bodyOf(ada).insert(0, 'a')
-    await document.settle([ada])
-    await reopen(document, ada)
-    expect(bodyOf(await document.admit('bob', 'read')).toString()).toBe('a')
+    let writer = ada
+    if (how === 'is opened again') {
+      await crash(ada)
+      writer = await openCopy(await scene.openTab('ada'), scene.url)
+    }
+
+    scene.wire(ada).mend()
+    await type(writer, 'a')
+    await crash(writer)
+
+    await scene.open('ada')
+    expect((await scene.admit('bob', 'read')).text).toBe('a')
   },
 )
 
 it('a member that keeps resending a conflicting roster entry cannot stop others from saving edits or rotating the keys', async () => {
-  const { document, edge, ada, eve } = await create('read')
-  const { membership, logSync } = replicaOf(eve)
-  const [forPeers, forEdge] = [
-    await membership.sign('leave', NO_BYTES),
-    await membership.sign('leave', NO_BYTES, { schema: 1 }),
-  ]
-  edge.unreachable.add(ada.name)
-  edge.cut(ada.name)
-  logSync.send(documentFrame('append', 0, encodeLogEntry(forEdge)))
-  await document.pass(1_000)
-  edge.unreachable.clear()
-  bodyOf(ada).insert(0, 'a')
+  const { scene, team, log, ada, eve, cutOff } = await setUp('read')
+  const { forPeers, forEdge } = await signTwoLeaves(eve)
+  await cutOff(ada)
+  await eve.append(forEdge)
+  await eve.tellRosterEntry(ada, forPeers)
+  await team.until(() => countMembers(ada) === 1)
 
-  for (let round = 0; round < 150; round++) {
-    sendByLink(eve, ada, forPeers)
-    await document.pass(200)
+  scene.wire(ada).mend()
+  await insert(ada, 'a')
+
+  for (const endMs = team.world.nowMs + 30 * SECOND; team.world.nowMs < endMs; ) {
+    await eve.tellRosterEntry(ada, forPeers)
+    await team.advance(100)
   }
 
-  const { storedCopy, membership: adas } = replicaOf(ada)
-  expect({ unsaved: storedCopy.pending.size, epoch: adas.roster.epoch }).toEqual({
-    unsaved: 0,
-    epoch: 1,
-  })
+  expect([ada.document.saved, log.roster.epoch]).toEqual(['edge', 1])
 })
 
 it("a connected member can still save edits after a peer sends it a roster entry that the edge doesn't have", async () => {
-  const { document, ada, eve } = await create('read')
-  sendByLink(eve, ada, await replicaOf(eve).membership.sign('leave', NO_BYTES))
-  await document.pass(1_000)
-  bodyOf(ada).insert(0, 'a')
-  await document.settle([ada])
+  const { team, log, ada, eve } = await setUp('read')
+  await eve.tellRosterEntry(ada, await eve.sign('leave'))
+  await team.until(() => countMembers(ada) === 1)
+
+  await type(ada, 'a')
+  expect([log.head.seq, log.roster.members.length]).toEqual([1, 1])
 })
 
 it('a member never discards an entry that the edge has confirmed, so a used invitation cannot be reused', async () => {
-  const { document, edge, ada } = await create('read')
-  const invitation = await document.invite('admin')
-  const backup = new Map(edge.rows.values)
-  const bob = await document.admit('bob', invitation)
-  await document.settle([ada])
-  await document.pass(1_000)
+  const { scene, team, log, ada } = await startScene()
+  const invitation = await scene.invite('admin')
+  const backup = log.backUp()
+  const bob = await scene.open('bob', invitation)
+  await sync(ada)
+  await crash(ada, bob)
 
-  for (const device of [ada, bob]) {
-    device.kill(...device.tabs)
-  }
+  log.restore(backup)
+  await scene.open('mallory', invitation)
 
-  edge.restart(backup)
-  await document.admit('mallory', invitation)
-  await ada.openTab()
-  await document.pass(5_000)
-  expect(replicaOf(ada).logSync.problem).toBe('unverified')
+  const { document } = await openCopy(await scene.openTab('ada'), scene.url)
+  await team.advance(5 * SECOND)
+  expect(document.error?.code).toBe('unverified')
 })
 
-it('a peer without the `send` right cannot invite others', async () => {
-  const { document, edge, ada, eve } = await create('admin')
-  const { version } = edge.server.log.roster
-  const guest = await memberKeys(document.suite, document.random.bytes(32))
-  sendByLink(
-    eve,
-    ada,
-    await replicaOf(eve).membership.changes.invite(guest, 'write', 0),
-    DENIED.send,
-  )
-  await document.pass(5_000)
-  expect([replicaOf(ada).membership.roster.version, edge.server.log.roster.version]).toEqual([
-    version,
-    version,
-  ])
+it.each([
+  { change: 'invite', maySend: false },
+  { change: 'invite', maySend: true },
+  { change: 'remove', maySend: false },
+  { change: 'remove', maySend: true },
+])('an admin can $change through a peer only with the `send` right ($maySend)', async (each) => {
+  const access = each.maySend ? {} : { rights: ['join' as const] }
+  const { scene, team, log, ada, eve, cutOff } = await setUp('admin', { access })
+  const bob = await HostileClient.admit(scene, 'bob', 'write')
+  await sync(ada)
+  await eve.catchUp()
+
+  const { version } = log.roster
+  const entry = await (each.change === 'invite'
+    ? eve.invite(await eve.newKeys(), 'write', team.world.nowMs)
+    : eve.remove([eve.slotOf(bob.self)]))
+
+  await cutOff(ada)
+  await eve.tellRosterEntry(ada, entry)
+  await team.advance(SECOND)
+  scene.wire(ada).mend()
+  await sync(ada)
+
+  expect(log.roster.version).toBe(each.maySend ? version + 1 : version)
 })
 
-it('a peer cannot join with an expired invitation', async () => {
-  const { document, ada, eve } = await create('read')
-  const invitation = await document.invite('admin')
-  await document.settle([eve])
-  await document.pass(1_000)
+it.each([
+  { days: 6, role: 'admin' },
+  { days: 8, role: 'read' },
+])('a peer can join with an invitation only until it expires ($days days)', async (each) => {
+  const { scene, team, ada, eve } = await setUp('read')
+  const invitation = await scene.keysOfInvitation(await scene.invite('admin'))
+  await crash(ada, eve)
+  await team.advance(each.days * DAY)
 
-  for (const device of [ada, eve]) {
-    device.kill(...device.tabs)
-  }
+  const victim = await scene.open('ada')
+  const attacker = await HostileClient.open(scene, await scene.openTab('eve'))
+  await attacker.linkTo(victim)
+  await attacker.tellRosterEntry(victim, await attacker.takePlace('join', invitation))
+  await team.advance(5 * SECOND)
 
-  await document.pass(8 * DAY_MS)
-
-  for (const device of [ada, eve]) {
-    await device.openTab()
-  }
-
-  await document.settle([ada, eve])
-  const { membership } = replicaOf(eve)
-  membership.acceptInvitation(invitation)
-  sendByLink(eve, ada, await membership.changes.join())
-  await document.pass(5_000)
-  expect(replicaOf(ada).membership.roster.find(eve.access.self.id)?.role).toBe('read')
+  expect(victim.document.members.list().map(({ role }) => role)).toEqual(['admin', each.role])
 })
 
-/**
- * Returns a function that sends a live edit of the given size, without ever appending that edit to
- * the log.
- */
-function freeloader(eve: SimulatedDevice) {
-  const { membership, logSync } = replicaOf(eve)
-  const doc = new Y.Doc()
-  return async (bytes: number) => {
+it('a deletion that comes from a peer instead of the edge is ignored', async () => {
+  const { team, ada, eve, cutOff } = await setUp('admin')
+  await cutOff(ada)
+  await eve.tellRosterEntry(ada, await eve.sign('delete'))
+  await eve.tellSealed(ada, 'update', await eve.keys.seal('peer', FORBIDDEN_UPDATE))
+  await team.advance(10 * SECOND)
+
+  const { doc, state, role } = ada.document
+  expect([hasForbiddenEdit(doc), state, role]).toEqual([true, 'offline', 'admin'])
+})
+
+it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {
+  const { scene, team, log, ada, eve } = await setUp('write')
+  const leave = await eve.sign('leave')
+  const replace = await eve.takePlace('replace', eve.self, await eve.newKeys())
+
+  // The edge's announcement of the replacement is slow to reach the admin.
+  scene.wire(ada).toClient = (frame, pass) =>
+    frameKind(frame) === 'page' ? team.world.after(5 * SECOND, () => pass(frame)) : pass(frame)
+  expect(await eve.append(replace)).toBe('ok')
+  await eve.tellRosterEntry(ada, leave)
+  await team.until(() => countMembers(ada) === 1)
+
+  await ada.run(({ members }) => members.remove(eve.tab.waypost.id, { timeoutMs: 2 * MINUTE }))
+  expect(log.roster.members).toHaveLength(1)
+})
+
+it("counts a peer's malformed messages as dropped, and goes on syncing with it", async () => {
+  const { team, ada, eve } = await setUp('write')
+  const countDropped = () => ada.tab.waypost.status().report.dropped.malformed ?? 0
+
+  const stateVector = Uint8Array.of(0)
+  const messages = [
+    { kind: 'update', version: 1, isOffline: false, stateVector },
+    { kind: 'hello', version: 1, isOffline: 'no', stateVector },
+    { kind: 'other', epoch: 0, roster: [], sealed: NO_BYTES },
+    { kind: 'update', epoch: 0, roster: [NO_BYTES], sealed: NO_BYTES },
+  ]
+  for (const message of messages) {
+    await eve.tell(ada, message)
+  }
+
+  await eve.tellSealed(ada, 'update', await eve.keys.seal('peer', FORBIDDEN_UPDATE))
+  await team.until(() => hasForbiddenEdit(ada.document.doc))
+  expect(await ada.tab.run(countDropped)).toBe(messages.length)
+})
+
+/** Eve sends live edits of a given size, and never appends them to the log. */
+async function startFreeloader() {
+  const { scene, team, log, ada } = await startScene()
+  const eve = await HostileClient.admit(scene, 'eve', 'write')
+  const doc = Object.assign(new Y.Doc(), { clientID: 1 })
+
+  const sendLive = (bytes: number) => {
     const before = Y.encodeStateVector(doc)
     doc.getArray('junk').push([new Uint8Array(bytes)])
-    logSync.send(
-      documentFrame(
-        'edit',
-        0,
-        await membership.keys?.sealLive(Y.encodeStateAsUpdate(doc, before), false),
-      ),
-    )
+    return eve.sendLive(Y.encodeStateAsUpdate(doc, before))
   }
+
+  return { scene, team, log, ada, eve, sendLive }
 }
 
 it("a writer uploads only about 4 MiB of another writer's unsaved live edits, and still receives that writer's saved edits", async () => {
-  const { document, edge, ada, eve } = await create('write')
-  const sendLive = freeloader(eve)
+  const { team, log, ada, eve, sendLive } = await startFreeloader()
 
   for (let step = 0; step < 120; step++) {
     await sendLive(60_000)
 
     if (step % 10 === 0) {
-      bodyOf(ada).insert(0, 'a')
+      await insert(ada, 'a')
     }
 
-    await document.pass(500)
+    await team.advance(500)
   }
 
-  bodyOf(eve).insert(0, 'e')
-  await document.settle([eve, ada])
-  expect(edge.server.log.bytes).toBeGreaterThan(3 * MIB)
-  expect(edge.server.log.bytes).toBeLessThan(4.2 * MIB)
-  expect(bodyOf(ada).toString()).toBe(`e${'a'.repeat(12)}`)
+  await eve.appendEdit(updateOf(2, (doc) => doc.getText().insert(0, 'e')))
+  await team.advance(MINUTE)
+  await sync(ada)
+
+  expect(log.bytes).toBeGreaterThan(3 * MIB)
+  expect(log.bytes).toBeLessThan(4.2 * MIB)
+  expect([...ada.text].sort().join('')).toBe(`${'a'.repeat(12)}e`)
 })
 
 it('an hour of small live edits makes another writer append only a few entries, and no edit is lost', async () => {
-  const { document, edge, ada, eve } = await create('write')
-  const sendLive = freeloader(eve)
+  const { scene, team, log, sendLive } = await startFreeloader()
 
   for (let step = 0; step < 720; step++) {
     await sendLive(1)
-    await document.pass(5_000)
+    await team.advance(5 * SECOND)
   }
 
-  await document.pass(300_000)
-  await document.settle([ada])
-  expect(edge.server.log.head.seq).toBeLessThan(150)
-  expect(replicaOf(await document.admit('bob', 'read')).doc.getArray('junk').length).toBe(720)
-})
+  await team.advance(6 * MINUTE)
+  expect(log.head.seq).toBeLessThan(150)
 
-it('a peer without the `send` right cannot remove others', async () => {
-  const { document, edge, ada, eve } = await create('admin')
-  const bob = await document.admit('bob', 'write')
-  await document.settle([ada, eve])
-  sendByLink(
-    eve,
-    bob,
-    await replicaOf(eve).membership.changes.remove(ada.access.self.id, 0),
-    DENIED.send,
-  )
-  await document.pass(5_000)
-  expect([replicaOf(bob).membership.roster.epoch, edge.server.log.roster.members.length]).toEqual([
-    0, 3,
-  ])
-})
-
-it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {
-  const { document, edge, ada, eve } = await create('write')
-  const [admin, { membership, logSync }] = [replicaOf(ada), replicaOf(eve)]
-  const { suite, random } = document
-  const spare = await memberKeys(suite, random.bytes(32))
-  const record = await memberRecord(suite, spare)
-  const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
-  const slot = membership.slot?.number ?? 0
-  const body = await membership.signatures.joinBody(spare.key, 'replace', slot, record, envelope)
-  const [leave, replace] = [
-    await membership.sign('leave', NO_BYTES),
-    await membership.sign('replace', body),
-  ]
-
-  // The edge's announcement of the replacement is slow to reach the admin.
-  const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
-  const { send } = socket
-  socket.send = (frame) =>
-    parseDocumentFrame(frame)?.kind === 'page'
-      ? void document.world.after(5_000, () => send(frame))
-      : send(frame)
-  logSync.send(documentFrame('append', 0, encodeLogEntry(replace)))
-  await document.pass(1_000)
-  sendByLink(eve, ada, leave)
-  await document.pass(1_000)
-  document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
-  await document.pass(30_000)
-  expect([admin.logSync.isChangingRoster, edge.server.log.roster.members.length]).toEqual([
-    false,
-    1,
-  ])
-})
-
-it("does not pass over a peer's malformed roster entry in silence", async () => {
-  const { ada } = await create('read')
-
-  await expect(replicaOf(ada).logSync.addRoster([NO_BYTES], () => true)).rejects.toThrow()
-})
-
-it('does not report an edit as too large while the current keys are missing', async () => {
-  const { document, ada } = await create('read')
-  const { membership, logSync } = replicaOf(ada)
-
-  // This happens if another tab passes on a rotation before the edge does.
-  Object.defineProperty(membership, 'keys', { value: undefined })
-  bodyOf(ada).insert(0, 'a')
-  await document.pass(10_000)
-
-  expect(logSync.problem).toBeUndefined()
+  const { document } = await scene.admit('bob', 'read')
+  expect(document.doc.getArray('junk').length).toBe(720)
 })

@@ -5,7 +5,6 @@ import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
-import type { LogEntry } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { Members } from './members.ts'
 
@@ -13,7 +12,7 @@ const members = new Members('document keys')
 const { suite } = members
 const ada = await members.create()
 const bob = await members.admit(ada, 'read')
-const [adasKeys, bobsKeys] = [ada.keys as EpochKeys, bob.keys as EpochKeys]
+const [adasKeys, bobsKeys] = [ada.keys, bob.keys]
 const update = utf8('a keystroke')
 
 it('opens an envelope only for the member, the role and the place in the roster that it was made for', async () => {
@@ -34,8 +33,8 @@ it('opens an envelope only for the member, the role and the place in the roster 
 
 it('refuses a replacement in which another member has exchanged the envelope, or has put it in place of its own slot', async () => {
   const eve = await members.admit(ada, 'read')
-  const next = await members.open({ former: [bob.self] })
-  const entry = (await next.changes.takeOver()) as LogEntry
+  const next = await members.open()
+  const entry = await next.takePlace('replace', bob.self)
   const falseKeys = await EpochKeys.from(suite, suite.random(64), { isWriter: false })
   const envelope = await falseKeys.envelopeFor(
     { ...(await memberRecord(suite, next.self)), role: 'read' },

@@ -3,7 +3,7 @@
 import type { LongRuns } from '../support/long-run.ts'
 import { opening, roster, trace } from './history-cost.ts'
 import { kills } from './kills.ts'
-import { schedules } from './simulation/schedules.ts'
+import { schedules } from './schedules.ts'
 import { typists } from './typists.ts'
 
 export const runs: LongRuns = {

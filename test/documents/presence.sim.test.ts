@@ -1,11 +1,15 @@
 // Tests a document's presence, and its adapter for editors, with whole clients in virtual time.
 
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import type { PrivateDocument } from '../../client/documents/index.ts'
-import { DocumentPresence } from '../../client/documents/presence.ts'
-import { PresenceSync } from '../../client/documents/presence-sync.ts'
 import type { Access } from '../../protocol/core/access/access.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { encode } from '../../protocol/core/base/codec.ts'
+import { presenceUse } from '../../protocol/documents/crypto/keys.ts'
+import { documentFrame, encodeSender, RELAYED_PRESENCE } from '../../protocol/documents/frames.ts'
 import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import { startScene } from './scene.ts'
 
 const listPeers = ({ peers }: PrivateDocument) =>
   peers.map(({ userId, presence }) => ({ userId, ...presence }))
@@ -163,17 +167,67 @@ it('knows its own user by the time that it is online', async () => {
   expect(userId).toBe('ada')
 })
 
-it("does not list a linked peer until it knows that peer's user", () => {
-  const presence = new DocumentPresence()
-  const time = { nowMs: () => 0, setAlarm: vi.fn() }
-  const sync = new PresenceSync(presence, { time, isHidden: () => false }, () => {})
-  const bob = { id: 'id of bob', connectionId: 'link' }
-  presence.identify({ id: 'id of ada', connectionId: 'tab', userId: 'ada' })
+const sealPresence = ({ keys, tab }: HostileClient, presence: object) =>
+  keys.seal(presenceUse(tab.waypost.id), encodeCbor([presence], 'message'))
 
-  sync.receive('link', bob, presence.encoded)
-  expect(presence.peers).toEqual([])
+it("the edge cannot pass off one member's presence as another's", async () => {
+  const { scene, team, ada } = await startScene()
+  const bob = await HostileClient.admit(scene, 'bob', 'write')
+  const sealed = await sealPresence(bob, { name: 'Bob' })
 
-  sync.setSender(1, { ...bob, userId: 'bob' })
-  sync.receive('link', bob, presence.encoded)
-  expect(presence.peers).toMatchObject([{ userId: 'bob' }])
+  const relayAs = async (id: string, userId: string) => {
+    const sender = encodeSender({ id, userId, connectionId: `tab of ${userId}` })
+    scene.broadcast(documentFrame('presence', 1, encode(RELAYED_PRESENCE, { sender, sealed })))
+    await team.advance(SECOND)
+    return listPeers(ada.document)
+  }
+
+  const carol = await scene.openTab('carol')
+  expect(await relayAs(carol.waypost.id, 'carol')).toEqual([])
+  expect(await relayAs(bob.tab.waypost.id, 'bob')).toEqual([{ userId: 'bob', name: 'Bob' }])
+})
+
+it('lists a linked peer once it knows its user, and refuses an oversized presence', async () => {
+  const { scene, team, ada } = await startScene({ hasLinks: true })
+  const bob = await HostileClient.admit(scene, 'bob', 'write')
+  await bob.linkTo(ada)
+  await bob.greet(ada)
+
+  const sendByLink = async (text: string) => {
+    await bob.tellSealed(ada, 'presence', await sealPresence(bob, { text }))
+    await team.advance(SECOND)
+  }
+
+  await sendByLink('unnamed')
+  expect(ada.document.peers.filter(({ userId }) => userId !== 'bob')).toEqual([])
+
+  // The edge names the sender of each presence that it relays. An empty one means "left".
+  const left = await bob.keys.seal(presenceUse(bob.tab.waypost.id), new Uint8Array())
+  bob.send(documentFrame('presence', 0, left))
+  await team.advance(SECOND)
+
+  await sendByLink('x'.repeat(60_000))
+  await sendByLink('x'.repeat(70_000))
+  expect(ada.document.peers).toMatchObject([{ userId: 'bob', via: 'direct' }])
+  expect(ada.document.peers[0]?.presence.text).toHaveLength(60_000)
+})
+
+it('reports the remaining route of a peer whose other route has closed', async () => {
+  const { scene, team, ada } = await startScene({ hasLinks: true })
+  const bob = await HostileClient.admit(scene, 'bob', 'write')
+  const sealed = await sealPresence(bob, {})
+  await bob.linkTo(ada)
+  await bob.greet(ada)
+
+  for (let round = 0; round < 2; round++) {
+    await bob.tellSealed(ada, 'presence', sealed)
+    bob.send(documentFrame('presence', 0, sealed))
+    await team.advance(SECOND)
+  }
+
+  expect(ada.document.peers).toMatchObject([{ userId: 'bob', via: 'relay' }])
+
+  scene.wire(bob).cut()
+  await team.advance(SECOND)
+  expect(ada.document.peers).toMatchObject([{ userId: 'bob', via: 'direct' }])
 })

@@ -1,228 +1,156 @@
 // Tests the roster entry by which a member replaces its key, and attempts to abuse it.
 
 import { expect, it } from 'vitest'
-import type { Replica } from '../../client/documents/replica.ts'
-import { concat } from '../../protocol/core/base/bytes.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
+import type { Role } from '../../client/documents/index.ts'
+import { documentId } from '../../protocol/documents/crypto/document-id.ts'
+import { openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import {
   type MemberKeys,
   memberKeys,
   memberRecord,
 } from '../../protocol/documents/crypto/member-keys.ts'
-import {
-  type DocumentRole,
-  KEY_ENVELOPE_BYTES,
-  type LogEntry,
-  parseLogEntry,
-  ZERO_HASH,
-} from '../../protocol/documents/entry.ts'
-import { encodeMemberRecord } from '../../protocol/documents/entry-bodies.ts'
-import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
 import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { link, SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
-import { SimulatedDocument } from './simulation/document.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { openCopy } from '../sim/clients/document-copy.ts'
+import { SECOND, type Tab } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import {
+  appendedKind,
+  crash,
+  insert,
+  resultFrame,
+  Scene,
+  type SceneOptions,
+  startScene,
+  sync,
+  type,
+} from './scene.ts'
 
-const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
-const bodyOf = (device: SimulatedDevice) => replicaOf(device).doc.getText('body')
-const newKeys = ({ suite, random }: SimulatedDocument) => memberKeys(suite, random.bytes(32))
+/** The document stays off Bob's list, so it moves only when his new identity opens it. */
+const UNLISTED = { listed: false }
 
-async function create(role: DocumentRole) {
-  const document = await SimulatedDocument.create(1)
-  await document.settle([document.owner])
-  const bob = await document.admit('bob', role)
-  await document.settle([document.owner])
+async function setUp(role: Role, options?: SceneOptions) {
+  const { scene, team, log, ada } = await startScene(options)
+  const features = [team.sdk.getUsers]
+  const tab = await scene.openTab('bob', { features })
+  const bob = await openCopy(tab, await scene.invite(role), UNLISTED)
+  const oldKeys = await scene.keysOf(tab)
+  await sync(bob, ada)
 
-  return { document, roster: document.edge.server.log.roster, ada: document.owner, bob }
-}
+  /** Replaces Bob's identity, and resolves to a tab of the new one on the same device. */
+  async function replaceIdentity(): Promise<Tab> {
+    const secret = () => team.secret('bob', 2)
+    await bob.close()
+    await tab.run((waypost) =>
+      team.sdk.runReplacement(waypost, { secret }, async () => team.sdk.moveDocuments),
+    )
+    tab.crash()
 
-/** Opens the document with new keys, on a device that also has the keys of `old`. */
-async function replace(document: SimulatedDocument, old: SimulatedDevice, self?: MemberKeys) {
-  const access = {
-    id: old.access.id,
-    self: self ?? (await newKeys(document)),
-    former: [old.access.self],
+    return scene.openTab('bob', { features, version: 2 })
   }
 
-  const device = new SimulatedDevice(document, `${old.name}+`, access)
-  await device.openTab()
-  await document.pass(10_000)
+  /** Makes a tab's identity a member, without opening the document in it. */
+  async function inviteIdentity(newTab: Tab, newRole: Role): Promise<MemberKeys> {
+    const keys = await scene.keysOf(newTab)
+    const invitation = await scene.keysOfInvitation(await scene.invite(newRole))
+    const helper = await HostileClient.open(scene, await scene.openTab('helper'))
+    expect(await helper.append(await helper.takePlace('join', invitation, keys))).toBe('ok')
 
-  return device
+    return keys
+  }
+
+  const open = (newTab: Tab) => openCopy(newTab, scene.url, UNLISTED)
+  return { scene, team, log, ada, bob, oldKeys, replaceIdentity, inviteIdentity, open }
 }
 
 it.each(['read', 'write', 'admin'] as const)(
   'a member keeps the role %s, and its old key loses everything',
   async (role) => {
-    const { document, roster, ada, bob } = await create(role)
-    bodyOf(ada).insert(0, 'a')
+    const { scene, team, log, ada, bob, oldKeys, replaceIdentity, open } = await setUp(role)
+    await type(role === 'read' ? ada : bob, 'a')
 
-    if (role !== 'read') {
-      bodyOf(bob).insert(0, 'a')
-    }
+    const next = await open(await replaceIdentity())
+    await team.advance(10 * SECOND)
+    await type(ada, 'b')
+    await next.expectText('ab')
+    expect([log.roster.epoch, log.roster.members.map((slot) => slot.role)]).toEqual([
+      1,
+      ['admin', role],
+    ])
 
-    await document.settle([ada, bob])
-    const before = bodyOf(ada).toString()
-    const oldSlot = roster.find(bob.access.self.id) as RosterSlot
-    const next = await replace(document, bob)
-    bodyOf(ada).insert(before.length, 'b')
-    await document.settle([ada, next])
-    expect(roster.members.map((slot) => slot.role)).toEqual(['admin', role])
-    expect([bodyOf(next).toString(), bodyOf(bob).toString()]).toEqual([`${before}b`, before])
-    expect(replicaOf(bob).logSync.problem).toBe('refused')
-    expect(roster.epoch).toBe(1)
-    const opened = await openEpochs(document.suite, roster, oldSlot, bob.access.self)
-    expect(
-      opened,
-      'the old key has no keys for the new epoch, even with help from the edge',
-    ).toEqual([])
-    expect(
-      replicaOf(await replace(document, bob)).membership.slot,
-      'a thief comes too late',
-    ).toBeUndefined()
-    expect(bodyOf(await document.admit('cy', 'read')).toString()).toBe(`${before}b`)
+    // Even with help from the edge, the old key opens no new keys, and a thief comes too late.
+    const thief = await HostileClient.open(scene, await scene.openTab('thief'), oldKeys)
+    expect(await openEpochs(scene.suite, thief.roster, thief.slot, oldKeys)).toEqual([])
+
+    const replaced = thief.roster.entries.find(({ kind }) => kind === 'replace')
+    expect(await thief.append(await thief.sign('replace', replaced?.body))).toBe('not-allowed')
+    expect((await scene.admit('cy', 'read')).text).toBe('ab')
   },
 )
 
 it.each(['refuses', 'ignores'])(
   'an admin who has replaced its key sends no edit under the stolen keys while the edge %s the rotation',
   async (how) => {
-    const { document, roster, ada, bob } = await create('admin')
-    const { server } = document.edge
-    const receive = server.receive.bind(server)
-    server.receive = (client, frame) => {
-      if (frame.kind !== 'append' || parseLogEntry(frame.payload).kind !== 'remove') {
-        return receive(client, frame)
+    const { scene, team, log, ada, bob, replaceIdentity, open } = await setUp('admin', {
+      hasLinks: true,
+    })
+    const wires = [scene.wire(ada), scene.wire(bob)]
+    for (const wire of wires) {
+      wire.toEdge = (frame, pass) => {
+        if (appendedKind(frame) !== 'remove') {
+          pass(frame)
+        } else if (how === 'refuses') {
+          wire.inject(resultFrame('not-allowed'))
+        }
       }
-
-      if (how === 'refuses') {
-        client.send(documentFrame('result', RESULTS.indexOf('not-allowed')))
-      }
-
-      return undefined
     }
 
-    const next = await replace(document, bob)
-    bodyOf(next).insert(0, 'a')
-    await document.pass(10_000)
-    expect([roster.epoch, server.log.head.seq, bodyOf(ada).toString()]).toEqual([0, 0, ''])
+    const next = await open(await replaceIdentity())
+    await insert(next, 'a')
+    await team.advance(10 * SECOND)
+    expect([log.roster.epoch, log.head.seq, ada.text]).toEqual([0, 0, ''])
 
     if (how === 'refuses') {
-      expect(replicaOf(next).logSync.problem).toBe('read-only')
+      expect(next.document.error?.code).toBe('read-only')
     }
 
     // A linked member would append the edit under the same keys.
-    document.edge.unreachable.add(next.name)
-    document.edge.cut()
-    link(document, [...ada.tabs, ...next.tabs] as [SimulatedTab, SimulatedTab])
-    await document.pass(5_000)
-    bodyOf(next).insert(1, 'b')
-    await document.pass(5_000)
-    expect(bodyOf(ada).toString()).toBe('')
+    scene.wire(next).cut()
+    team.edge.restart(0)
+    await team.advance(10 * SECOND)
+    await insert(next, 'b')
+    await team.advance(5 * SECOND)
+    expect(next.tab.page.directMessages).toBeGreaterThan(0)
+    expect(ada.text).toBe('')
 
-    server.receive = receive
-    document.edge.unreachable.clear()
-    document.edge.cut()
-    await document.settle([next, ada])
-    expect([roster.epoch, bodyOf(ada).toString()]).toEqual([1, 'ab'])
+    for (const wire of wires) {
+      wire.toEdge = undefined
+      wire.mend()
+    }
+
+    team.edge.restart(0)
+    await team.until(() => ada.text === 'ab')
+    expect(log.roster.epoch).toBe(1)
   },
 )
 
 it('an admin whose old and new keys are both members sends no edit while the edge keeps the old one from leaving', async () => {
-  const { document, ada, bob } = await create('admin')
-  const invited = await document.admit('invited', 'admin')
-  invited.kill(...invited.tabs)
-  const { server } = document.edge
-  const receive = server.receive.bind(server)
-  server.receive = (client, frame) => (frame.kind === 'append' ? undefined : receive(client, frame))
-  const next = await replace(document, bob, invited.access.self)
-  bodyOf(next).insert(0, 'a')
-  await document.pass(5_000)
-  expect(bodyOf(bob).toString()).toBe('')
+  const { scene, team, ada, replaceIdentity, inviteIdentity } = await setUp('admin')
+  const tab = await replaceIdentity()
+  await inviteIdentity(tab, 'admin')
 
-  server.receive = receive
-  document.edge.cut()
-  await document.settle([next, ada])
-  expect([bodyOf(ada).toString(), bodyOf(bob).toString()]).toEqual(['a', ''])
-})
+  const wire = scene.wire(tab)
+  wire.toEdge = (frame, pass) => appendedKind(frame) === 'leave' || pass(frame)
+  const next = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, scene.url))
+  await team.advance(2 * SECOND)
+  await tab.run(() => next.doc.getText().insert(0, 'a'))
+  await team.advance(5 * SECOND)
+  expect([next.role, ada.text]).toEqual(['admin', ''])
 
-it("the thief of an admin's key cannot outlast the replacement by putting its own sealing key into another member's slot", async () => {
-  const { document, roster, ada, bob } = await create('admin')
-  const cy = await document.admit('cy', 'read')
-  await document.settle([bob])
-  const [stolen, thief] = [replicaOf(bob), await newKeys(document)]
-  const { sealingKey } = await memberRecord(document.suite, thief)
-  const cysSlot = () => roster.find(cy.access.self.id) as RosterSlot
-  const record = encodeMemberRecord({ ...cysSlot(), sealingKey })
-  const body = concat([Uint8Array.of(0), record, ZERO_HASH])
-  const entries = [await stolen.membership.sign('add', body)]
-  document.changeRoster(stolen, async () => entries.pop())
-  await document.pass(10_000)
-
-  await document.settle([await replace(document, bob), ada])
-  expect([roster.epoch, roster.members.length]).toEqual([1, 3])
-  const epochsOf = async (keys: MemberKeys) =>
-    (await openEpochs(document.suite, roster, cysSlot(), keys)).length
-  expect({ thief: await epochsOf(thief), cy: await epochsOf(cy.access.self) }).toEqual({
-    thief: 0,
-    cy: 2,
-  })
-})
-
-it('a reader who replaces its key learns no write key, and can remove nobody', async () => {
-  const { document, roster, ada, bob } = await create('read')
-  ada.kill(...ada.tabs)
-  const { membership } = replicaOf(await replace(document, bob))
-  expect([roster.epoch, roster.needsNewKeys, membership.slot?.role]).toEqual([0, true, 'read'])
-  const rotation = concat([new Uint8Array(64), ZERO_HASH])
-  expect(roster.planChange(await membership.sign('remove', rotation))).toBeUndefined()
-  await ada.openTab()
-  await document.pass(10_000)
-  expect([roster.epoch, roster.needsNewKeys]).toEqual([1, false])
-  const [readers, admins] = [
-    membership.keys as EpochKeys,
-    replicaOf(ada).membership.keys as EpochKeys,
-  ]
-  expect(await readers.openLive(await admins.sealLive(Uint8Array.of(1), true))).toBeDefined()
-  expect(await admins.openLive(await readers.sealLive(Uint8Array.of(1), true))).toBeUndefined()
-})
-
-it('a replacement needs the consent of the new key, and cannot take the place of another member', async () => {
-  const { document, ada, bob } = await create('read')
-  const { membership } = replicaOf(bob)
-  const verify = async (target: MemberKeys, prover: MemberKeys, kind: 'join' | 'replace') => {
-    const record = await memberRecord(document.suite, target)
-    const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
-    const slot = membership.slot?.number ?? 0
-    const body = await membership.signatures.joinBody(prover.key, kind, slot, record, envelope)
-
-    return membership.signatures.verifyChange((await membership.sign('replace', body)) as LogEntry)
-  }
-
-  const other = await newKeys(document)
-  expect(await verify(other, other, 'replace')).toMatchObject({ added: { role: 'read' } })
-  expect(await verify(other, bob.access.self, 'replace')).toBeUndefined()
-  expect(await verify(other, other, 'join')).toBeUndefined()
-  expect(await verify(ada.access.self, ada.access.self, 'replace')).toBeUndefined()
-})
-
-it('a reader can neither fill the roster nor evade its removal by replacing its key', async () => {
-  const { document, roster, ada, bob } = await create('read')
-  let current = bob
-
-  for (let count = 0; count < REPLACEMENTS_MAX; count++) {
-    current = await replace(document, current)
-  }
-
-  expect(replicaOf(current).membership.slot?.role).toBe('read')
-  expect(replicaOf(await replace(document, current)).membership.slot).toBeUndefined()
-  const admin = replicaOf(ada)
-  document.changeRoster(admin, () =>
-    admin.membership.changes.remove(bob.access.self.id, document.world.nowMs),
-  )
-  await document.pass(10_000)
-  expect(roster.members).toHaveLength(1)
+  wire.toEdge = undefined
+  team.edge.restart(0)
+  await team.until(() => ada.text === 'a')
+  expect([scene.log.roster.epoch, scene.log.roster.members.length]).toEqual([1, 2])
 })
 
 it.each([
@@ -231,21 +159,95 @@ it.each([
 ] as const)(
   'if the old key may %s and the new one has been invited to %s, one writer remains',
   async (oldRole, role) => {
-    const { document, roster, bob } = await create(oldRole)
-    const invited = await document.admit('invited', role)
-    invited.kill(...invited.tabs)
-    const next = await replace(document, bob, invited.access.self)
-    await document.settle([next])
-    expect(roster.members.slice(1)).toMatchObject([{ id: invited.access.self.id, role: 'write' }])
+    const { log, replaceIdentity, inviteIdentity, open } = await setUp(oldRole)
+    const tab = await replaceIdentity()
+    const { id } = await inviteIdentity(tab, role)
+
+    await sync(await open(tab))
+    expect(log.roster.members.slice(1)).toMatchObject([{ id, role: 'write' }])
   },
 )
 
+it("the thief of an admin's key cannot put its own sealing key into another member's slot", async () => {
+  const { scene } = await startScene()
+  const cy = await HostileClient.admit(scene, 'cy', 'read')
+  const thief = await HostileClient.admit(scene, 'bob', 'admin')
+  const { sealingKey } = await memberRecord(scene.suite, await thief.newKeys())
+  const slot = thief.slotOf(cy.self)
+
+  expect(await thief.append(await thief.add({ ...slot, sealingKey }, 'read'))).toBe('not-allowed')
+  expect(await thief.append(await thief.add(slot, 'read'))).toBe('ok')
+})
+
+it('a reader who replaces its key learns no write key, and can remove nobody', async () => {
+  const { scene, team, log, ada, replaceIdentity, open } = await setUp('read')
+  const adasKeys = await scene.keysOf(ada.tab)
+  await crash(ada)
+
+  const next = await open(await replaceIdentity())
+  await sync(next)
+  const reader = await HostileClient.open(scene, next.tab)
+  expect([log.roster.epoch, log.roster.needsNewKeys, next.document.role]).toEqual([0, true, 'read'])
+  expect(await reader.append(await reader.remove([]))).toBe('not-allowed')
+
+  await scene.open('ada')
+  await team.advance(SECOND)
+  await reader.catchUp()
+  expect([log.roster.epoch, log.roster.needsNewKeys]).toEqual([1, false])
+
+  const admin = await scene.memberWith(adasKeys)
+  const update = Uint8Array.of(1)
+  expect(await reader.keys.openLive(await admin.keys.sealLive(update, true))).toEqual(update)
+  expect(await admin.keys.openLive(await reader.keys.sealLive(update, true))).toBeUndefined()
+})
+
+it('a replacement needs the consent of the new key, and cannot take the place of another member', async () => {
+  const { scene, ada } = await startScene()
+  const bob = await HostileClient.admit(scene, 'bob', 'read')
+  const other = await bob.newKeys()
+  const unwilling = { ...other, key: { ...bob.self.key, publicKey: other.key.publicKey } }
+  const { body: joinBody } = await bob.takePlace('join', bob.self, other)
+
+  const entries = [
+    await bob.takePlace('replace', bob.self, unwilling),
+    await bob.sign('replace', joinBody),
+    await bob.takePlace('replace', bob.self, await scene.keysOf(ada.tab)),
+  ]
+  for (const entry of entries) {
+    expect(await bob.append(entry)).toBe('not-allowed')
+  }
+
+  expect(await bob.append(await bob.takePlace('replace', bob.self, other))).toBe('ok')
+})
+
+it('a reader can neither fill the roster nor evade its removal by replacing its key', async () => {
+  const { scene, log, ada } = await startScene()
+  const bob = await HostileClient.admit(scene, 'bob', 'read')
+
+  const results: unknown[] = []
+  for (let current = bob.self; results.length <= REPLACEMENTS_MAX; ) {
+    const next = await bob.newKeys()
+    await sync(ada)
+    await bob.catchUp()
+    results.push(await bob.append(await bob.takePlace('replace', current, next)))
+    current = next
+  }
+
+  expect(results).toEqual([...Array(REPLACEMENTS_MAX).fill('ok'), 'not-allowed'])
+
+  await scene.remove(bob)
+  expect(log.roster.members).toHaveLength(1)
+})
+
 it('nobody can take over a password-protected document', async () => {
-  const { owner } = await SimulatedDocument.create(1)
-  const creation = { salt: owner.access.creation?.salt ?? NO_BYTES, role: 'write' as const }
-  const document = new SimulatedDocument(2, { ...owner.access, creation })
-  await document.owner.openTab()
-  await document.settle([document.owner])
-  await replace(document, document.owner)
-  expect(document.edge.server.log.roster.version).toBe(1)
+  const scene = await Scene.start()
+  const { suite } = scene
+  const [sharedKeys, salt] = [await memberKeys(suite, suite.random(32)), suite.random(32)]
+  scene.id = toBase64url(await documentId(suite.hash, sharedKeys.id, salt))
+
+  const user = await HostileClient.open(scene, await scene.openTab('eve'), sharedKeys)
+  expect(await user.append(await user.create(salt, 'write'))).toBe('ok')
+
+  const replacement = await user.takePlace('replace', sharedKeys, await user.newKeys())
+  expect(await user.append(replacement)).toBe('not-allowed')
 })

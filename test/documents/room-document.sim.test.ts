@@ -1,290 +1,365 @@
 // A room's document in virtual time: rotations, roles, and users who misuse the key of their group.
+// The test stands in for the application's server, so that it decides when keys change and arrive.
 
-import { expect, it, vi } from 'vitest'
-import * as Y from 'yjs'
-import type { Replica } from '../../client/documents/replica.ts'
-import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { expect, it } from 'vitest'
+import type { Access } from '../../client/create-token.ts'
+import type { RoomDocument } from '../../client/documents/index.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
-import { encodeLogEntry } from '../../protocol/documents/entry.ts'
-import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
-import { SimulatedDocument } from './simulation/document.ts'
-import { SimulatedRoom } from './simulation/room.ts'
+import type { GroupRole } from '../../protocol/documents/entry.ts'
+import { parseDocumentFrame, parsePage } from '../../protocol/documents/frames.ts'
+import { GROUP_ROLES, type RoomKey } from '../../protocol/documents/room-key.ts'
+import { DocumentCopy } from '../sim/clients/document-copy.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
+import { HOUR, MINUTE, SECOND } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import { updateOf } from './hostile-updates.ts'
+import { Scene, type SceneOptions, startScene, sync } from './scene.ts'
 
-const replicaOf = (device: SimulatedDevice) => device.replica as Replica
-const tabOf = (device: SimulatedDevice) => [...device.tabs][0] as SimulatedTab
-const lines = (device: SimulatedDevice) => replicaOf(device).doc.getArray<string>('lines')
-const read = (device: SimulatedDevice) => lines(device).toArray().sort()
+const ROOM = 'board'
+
+type Board = DocumentCopy<RoomDocument>
+
+const read = ({ document }: Board) => document.doc.getArray<string>('lines').toArray().sort()
+const write = (board: Board, line: string) => board.run(({ doc }) => doc.getArray('lines').push([line]))
+const accessFor = (role: GroupRole): Access => ({ readOnly: role === 'read' ? [ROOM] : [] })
+const respond = (key: RoomKey | undefined) => FakeResponse.json(key)
+
+async function startRoom(options?: SceneOptions) {
+  const scene = await Scene.start(options)
+  const { team, suite, log } = scene
+  const tab = await scene.openTab('server')
+  const salt = suite.random(32)
+  scene.id = toBase64url(await documentId(suite.hash, parsePeerId(tab.waypost.id), salt))
+  scene.room = ROOM
+
+  const admin = await HostileClient.open(scene, tab)
+  await admin.append(await admin.create(salt))
+
+  const users = new Map<string, Access>()
+  const seeds = new Map<GroupRole, Uint8Array>()
+  let generation = ''
+  let rotation = Promise.resolve()
+
+  const server = {
+    admin,
+    seeds,
+    users,
+    /** A test replaces this to delay, refuse or falsify the answers. */
+    answer: async (_user: string, key: RoomKey) => respond(key),
+  }
+
+  async function addGroups() {
+    generation = toBase64url(admin.roster.hashAt(admin.roster.version))
+
+    for (const role of GROUP_ROLES) {
+      const seed = suite.random(32)
+      const record = await memberRecord(suite, await memberKeys(suite, seed))
+      expect(await admin.append(await admin.add(record, role, { kind: 'group' }))).toBe('ok')
+      seeds.set(role, seed)
+    }
+  }
+
+  async function rotate(waitMs = 15 * SECOND) {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    rotation = promise
+
+    for (let result: unknown = 'stale'; result === 'stale'; ) {
+      await admin.catchUp()
+
+      const groups = admin.roster.active.filter(({ isGroup }) => isGroup)
+      const retained = log.tail.map(({ hash }) => hash)
+      result = await admin.append(await admin.remove(groups, retained), log.head.seq + 1)
+    }
+
+    await addGroups()
+    resolve()
+    await team.advance(waitMs)
+  }
+
+  function keyFor(user: string): RoomKey {
+    const role = users.get(user)?.readOnly?.length ? 'read' : 'write'
+    return { id: scene.id, generation, role, seed: toBase64url(seeds.get(role) as Uint8Array) }
+  }
+
+  async function enter(user: string, role: GroupRole, version = 0): Promise<Board> {
+    const access = accessFor(role)
+    users.set(user, access)
+
+    const userTab = await scene.openTab(user, { access })
+    const { intercept } = userTab.page
+    userTab.page.intercept = async (request, forward) => {
+      if (!request.url.includes(`/v1/rooms/${ROOM}/document`)) {
+        return intercept!(request, forward)
+      }
+
+      await rotation
+      return server.answer(user, keyFor(user))
+    }
+
+    const document = await userTab.run(
+      (waypost) => team.sdk.openDocument(waypost.room(ROOM), { version }).ready,
+    )
+    const board = new DocumentCopy<RoomDocument>(userTab, document)
+    await sync(board)
+
+    return board
+  }
+
+  async function enterHostile(role: GroupRole): Promise<HostileClient> {
+    const keys = await memberKeys(suite, seeds.get(role) as Uint8Array)
+    return HostileClient.open(scene, await scene.openTab('mallory'), keys)
+  }
+
+  await addGroups()
+  return { scene, team, log, server, rotate, enter, enterHostile }
+}
 
 it.each([1, 2, 3])(
   'loses no edit across rotations, offline or in a closed tab (%i)',
   async (seed) => {
-    const room = await SimulatedRoom.create(seed)
-    const { document } = room
-    const bob = await room.enter('bob', 'write')
-    const carol = await room.enter('carol', 'write')
-    const dave = await room.enter('dave', 'write')
-    const reader = await room.enter('reader', 'read')
+    const { scene, rotate, enter } = await startRoom({ seed })
+    const bob = await enter('bob', 'write')
+    const carol = await enter('carol', 'write')
+    const closing = await enter('dave', 'write')
+    const reader = await enter('reader', 'read')
 
-    document.edge.unreachable.add('carol')
-    document.edge.cut('carol')
-    lines(carol).push(['offline'])
-    lines(dave).push(['closed'])
-    await Promise.all([replicaOf(dave).close(), document.pass(1_000)])
-    dave.kill(tabOf(dave))
+    carol.tab.device.goOffline()
+    await write(carol, 'offline')
+    scene.wire(closing).cut()
+    await write(closing, 'closed')
+    await closing.tab.close()
+    scene.wire(closing).mend()
 
     for (const round of [0, 1, 2]) {
-      lines(bob).push([`round ${round}`])
-      await room.rotate()
+      await write(bob, `round ${round}`)
+      await rotate()
     }
 
-    document.edge.unreachable.clear()
-    await dave.openTab()
-    await document.settle([bob, carol, dave, reader])
+    carol.tab.device.goOnline()
+    const dave = await enter('dave', 'write')
+    await sync(carol, bob, carol, dave, reader)
 
-    const newcomer = await room.enter('erin', 'read')
-    for (const device of [bob, carol, dave, reader, newcomer]) {
-      expect(read(device)).toEqual(['closed', 'offline', 'round 0', 'round 1', 'round 2'])
+    for (const board of [bob, carol, dave, reader, await enter('erin', 'read')]) {
+      expect(read(board)).toEqual(['closed', 'offline', 'round 0', 'round 1', 'round 2'])
     }
-
-    expect(document.edge.errors).toEqual([])
   },
 )
 
 it.each([1, 2, 3, 4, 7])(
   'catches up at once after %i keys that were each rotated on their way to the device',
   async (outdatedKeys) => {
-    const room = await SimulatedRoom.create(1)
-    const bob = await room.enter('bob', 'write')
-    const carol = await room.enter('carol', 'write')
+    const { team, server, rotate, enter } = await startRoom()
+    const bob = await enter('bob', 'write')
+    const carol = await enter('carol', 'write')
 
-    let arrival = Promise.withResolvers<void>()
-    const { membership } = replicaOf(carol)
-    const renewGroup = membership.renewGroup.bind(membership)
-    const slowRenewal = vi.spyOn(membership, 'renewGroup').mockImplementation(async (group) => {
-      await renewGroup(group)
-      await arrival.promise
-    })
-
-    await room.rotate()
-
-    for (let count = 0; count < outdatedKeys; count++) {
-      await room.rotate()
-      arrival.resolve()
-      arrival = Promise.withResolvers()
-      await room.document.pass(3_000)
+    let arrival: PromiseWithResolvers<void> | undefined = Promise.withResolvers()
+    server.answer = async (user, key) => {
+      await (user === 'carol' && arrival?.promise)
+      return respond(key)
     }
 
-    lines(bob).push(['saved'])
-    await room.document.settle([bob])
-    slowRenewal.mockRestore()
-    arrival.resolve()
-    await room.document.pass(3_000)
+    await rotate(SECOND)
 
-    expect(replicaOf(carol).logSync.refusal).toBeUndefined()
-    expect(read(carol)).toEqual(['saved'])
+    for (let count = 0; count < outdatedKeys; count++) {
+      await rotate(SECOND)
+      arrival.resolve()
+      arrival = Promise.withResolvers()
+      await team.advance(SECOND)
+    }
+
+    await write(bob, 'saved')
+    await sync(bob)
+    arrival.resolve()
+    arrival = undefined
+    await team.advance(3 * SECOND)
+
+    expect([carol.document.error, read(carol)]).toEqual([undefined, ['saved']])
   },
 )
 
 it('pauses if the server keeps supplying a key that the edge denies', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { membership, logSync } = replicaOf(await room.enter('bob', 'write'))
-  const renewal = vi.spyOn(membership, 'renewGroup').mockResolvedValue()
+  const { server, rotate, enter } = await startRoom()
 
-  await room.rotate()
+  let firstKey: RoomKey | undefined
+  let requests = 0
+  server.answer = async (_, key) => {
+    firstKey ??= key
+    requests++
+    return respond(firstKey)
+  }
 
-  expect(renewal).toHaveBeenCalledTimes(4)
-  expect(logSync.refusal).toMatchObject({ error: { code: 'unverified' }, isPermanent: false })
+  const { document } = await enter('bob', 'write')
+  await rotate()
+
+  expect([requests, document.error?.code, document.state]).toEqual([1 + 4, 'unverified', 'offline'])
 })
 
 it('keeps the role and the edits while the server cannot supply the next key', async () => {
-  const room = await SimulatedRoom.create(1)
-  const bob = await room.enter('bob', 'write')
+  const { team, server, rotate, enter } = await startRoom()
+  const bob = await enter('bob', 'write')
+  const { answer } = server
 
-  room.isServerDown = true
-  await room.rotate()
-  lines(bob).push(['meanwhile'])
-  await room.document.pass(120_000)
-  expect(replicaOf(bob).membership.role).toBe('write')
-  expect(replicaOf(bob).logSync.refusal?.error.code).toBe('edge-unreachable')
+  server.answer = async () => new FakeResponse('', { status: 502 })
+  await rotate()
+  await write(bob, 'meanwhile')
+  await team.advance(2 * MINUTE)
+  expect([bob.document.role, bob.document.error?.code]).toEqual(['write', 'edge-unreachable'])
 
-  room.isServerDown = false
-  await room.document.settle([bob, room.document.owner])
-  expect(read(room.document.owner)).toEqual(['meanwhile'])
+  server.answer = answer
+  await team.until(() => bob.document.saved === 'edge')
+  expect(read(await enter('carol', 'read'))).toEqual(['meanwhile'])
 })
 
 it('exchanges nothing with a revoked user, even over a link that the edge vouches for', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { document } = room
-  const bob = await room.enter('bob', 'write')
-  const mallory = await room.enter('mallory', 'write')
+  const { scene, team, server, rotate, enter } = await startRoom({ hasLinks: true })
+  const bob = await enter('bob', 'write')
+  const mallory = await enter('mallory', 'write')
 
-  document.edge.unreachable.add('mallory')
-  document.edge.cut('mallory')
-  room.roles.delete('mallory')
-  await room.rotate()
-  await document.settle([bob])
+  scene.wire(mallory).cut()
+  await write(mallory, 'before')
+  await team.until(() => read(bob).length > 0)
 
-  lines(mallory).push(['forged'])
-  link(document, [tabOf(bob), tabOf(mallory)])
-  lines(bob).push(['secret'])
-  await document.pass(10_000)
-  document.edge.unreachable.clear()
-  await document.pass(60_000)
+  const refusal = FakeResponse.json({ error: { code: 'not-allowed' } }, { status: 403 })
+  server.answer = async (user, key) => (user === 'mallory' ? refusal : respond(key))
+  await rotate()
 
-  expect(read(bob)).toEqual(['secret'])
-  expect(read(mallory)).toEqual(['forged'])
-  expect(replicaOf(mallory).logSync.refusal).toMatchObject({ isPermanent: true })
+  await write(mallory, 'forged')
+  await write(bob, 'secret')
+  await team.advance(10 * SECOND)
+  scene.wire(mallory).mend()
+  await team.advance(MINUTE)
+
+  expect(read(bob)).toEqual(['before', 'secret'])
+  expect(read(mallory)).toEqual(['before', 'forged'])
+  await mallory.expectClosed('not-allowed')
 })
 
-it("takes a writer's edit over a link, but not a reader's, whatever rights the edge reports", async () => {
-  const room = await SimulatedRoom.create(1)
-  const { document } = room
-  const bob = await room.enter('bob', 'write')
-  const carol = await room.enter('carol', 'write')
-  const reader = await room.enter('reader', 'read')
-  const mallory = await room.enter('mallory', 'read')
-  await document.settle([bob, carol])
+it.each([
+  { role: 'write', lines: ['hostile'] },
+  { role: 'read', lines: [] },
+] as const)(
+  "takes an edit over a link only with a writer's key, whatever rights the edge reports ($role)",
+  async ({ role, lines }) => {
+    const { scene, team, enter, enterHostile } = await startRoom({ hasLinks: true })
+    const victims = [await enter('bob', 'write'), await enter('reader', 'read')]
+    const mallory = await enterHostile(role)
+    await mallory.linkTo(...victims)
 
-  document.edge.isDown = true
-  document.edge.cut()
-  link(document, [tabOf(bob), tabOf(carol)])
-  link(document, [tabOf(bob), tabOf(reader)])
-  lines(carol).push(['genuine'])
+    const update = updateOf(1, (doc) => doc.getArray('lines').push(['hostile']))
+    const attempts = [await mallory.keys.seal('peer', update), await mallory.keys.sealLive(update, true)]
 
-  const forgery = new Y.Doc()
-  forgery.getArray('lines').push(['forged'])
-  const update = Y.encodeStateAsUpdate(forgery)
-  const { keys, self } = replicaOf(mallory).membership
-  const attempts = [await keys?.seal('peer', update), await keys?.sealLive(update, true)]
+    for (const victim of victims) {
+      scene.wire(victim).cut()
 
-  for (const victim of [bob, reader].map(replicaOf)) {
-    const peer = { name: 'mallory', id: self.id, deniedRights: () => 0, send: () => {} }
-    victim.peers.add(peer)
-
-    for (const sealed of attempts) {
-      const message = { kind: 'update', epoch: 0, roster: [], sealed }
-      victim.receiveFromPeer(peer, encodeCbor([message], 'message'))
+      for (const sealed of attempts) {
+        await mallory.tellSealed(victim, 'update', sealed)
+      }
     }
-  }
 
-  await document.pass(10_000)
-  expect(read(bob)).toEqual(['genuine'])
-  expect(read(reader)).toEqual(['genuine'])
-})
+    await team.advance(10 * SECOND)
+    expect(victims.map(read)).toEqual([lines, lines])
+  },
+)
 
 it('changes the role when the token does, without a rotation', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { document } = room
-  const bob = await room.enter('bob', 'read')
+  const { team, log, server, enter } = await startRoom()
+  const { document } = await enter('bob', 'read')
 
   for (const role of ['write', 'read'] as const) {
-    room.roles.set('bob', role)
-
-    for (const client of document.edge.server.clients) {
-      document.edge.server.reviewAccess(client)
-    }
-
-    await document.pass(10_000)
-    expect(replicaOf(bob).membership.slot?.role).toBe(role)
-    expect(replicaOf(bob).logSync.isSynced).toBe(true)
+    Object.assign(server.users.get('bob') ?? {}, accessFor(role))
+    await team.until(() => document.role === role && document.state === 'online', 2 * HOUR)
   }
+
+  expect(log.roster.epoch).toBe(0)
 })
 
 it('keeps outdated pages from writing after a rotation, until they reload', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { document } = room
-  const online = await room.enter('online', 'write')
-  const offline = await room.enter('offline', 'write')
-  document.edge.unreachable.add('offline')
-  document.edge.cut('offline')
+  const { scene, team, rotate, enter } = await startRoom()
+  const online = await enter('online', 'write')
+  const offline = await enter('offline', 'write')
+  scene.wire(offline).cut()
 
-  lines(await room.enter('ada', 'write', 2)).push(['new model'])
-  await document.pass(15_000)
-  await room.rotate()
-  document.edge.unreachable.clear()
-  await document.pass(120_000)
+  const updated = await enter('ada', 'write', 2)
+  await write(updated, 'new model')
+  await sync(updated)
+  await rotate()
+  scene.wire(offline).mend()
+  await team.advance(2 * MINUTE)
 
-  for (const device of [online, offline]) {
-    expect(replicaOf(device).logSync.problem).toBe('version-mismatch')
+  for (const { document } of [online, offline]) {
+    expect(document.error?.code).toBe('version-mismatch')
   }
 
   // The version may have been that of a malicious writer, which the rotation has removed.
-  const reloaded = await room.enter('reloaded', 'write')
-  expect(replicaOf(reloaded).logSync.mayAppend).toBe(true)
+  const reloaded = await enter('reloaded', 'write')
+  await write(reloaded, 'old model')
+  await sync(reloaded)
 })
 
 it('lets no user of a group end its slot, or move it to another key', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { suite } = room.document
-  const { membership } = replicaOf(await room.enter('mallory', 'write'))
+  const { enterHostile } = await startRoom()
+  const mallory = await enterHostile('write')
 
-  const own = await memberKeys(suite, suite.random(32))
-  const record = await memberRecord(suite, own)
-  const slot = membership.slot?.number ?? 0
-  const body = await membership.signatures.joinBody(own.key, 'replace', slot, record, NO_BYTES)
-
-  for (const entry of [
-    await membership.sign('leave', NO_BYTES),
-    await membership.sign('replace', body),
-  ]) {
-    expect(await room.server.membership.add([encodeLogEntry(entry)])).toBe(false)
+  const entries = [
+    await mallory.sign('leave'),
+    await mallory.takePlace('replace', mallory.self, await mallory.newKeys()),
+  ]
+  for (const entry of entries) {
+    expect(await mallory.append(entry)).toBe('not-allowed')
   }
 })
 
 it('never mixes groups with a member list', async () => {
-  const listed = await SimulatedDocument.create(1)
-  const guest = await listed.invite('write')
-  const admin = replicaOf(listed.owner).membership
-  const group = await admin.changes.addGroup(
-    await memberKeys(listed.suite, new Uint8Array(32)),
-    'read',
-  )
-  expect(group && admin.roster.planChange(group)).toBeUndefined()
+  const { scene } = await startScene()
+  const listed = await HostileClient.admit(scene, 'admin', 'admin')
+  const record = await memberRecord(scene.suite, await listed.newKeys())
+  const group = await listed.add(record, 'read', { kind: 'group' })
+  expect(await listed.append(group)).toBe('not-allowed')
 
-  const room = await SimulatedRoom.create(2)
-  await room.enter('bob', 'write')
-  const invitation = await room.server.membership.changes.invite(guest, 'write', 0)
-  expect(invitation && room.server.membership.roster.planChange(invitation)).toBeUndefined()
+  const { admin } = (await startRoom()).server
+  expect(await admin.append(await admin.invite(await admin.newKeys(), 'write'))).toBe('not-allowed')
 })
 
 it('recovers when the edge goes back to before a rotation', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { document } = room
-  const bob = await room.enter('bob', 'write')
-  const backup = new Map(document.edge.rows.values)
+  const { team, log, rotate, enter } = await startRoom()
+  const bob = await enter('bob', 'write')
+  const backup = log.backUp()
 
-  await room.rotate()
-  lines(bob).push(['after the backup'])
-  await document.settle([bob])
-  document.edge.unreachable.add('ada')
-  document.edge.restart(backup)
-  await document.pass(30_000)
+  await rotate()
+  await write(bob, 'after the backup')
+  await sync(bob)
+  log.restore(backup)
+  await team.advance(30 * SECOND)
 
-  expect(document.edge.server.log.roster.epoch).toBe(1)
-  expect(replicaOf(bob).storedCopy.pending.size).toBe(0)
-  expect(replicaOf(bob).logSync.isSynced).toBe(true)
+  expect([log.roster.epoch, bob.document.saved, bob.document.state]).toEqual([1, 'edge', 'online'])
+  await bob.tab.close()
+  expect(read(await enter('carol', 'read'))).toEqual(['after the backup'])
 })
 
 it('sends a new device less than 500 kB of roster after a year of weekly rotations', async () => {
-  const room = await SimulatedRoom.create(1)
-  const { document } = room
-  const bob = await room.enter('bob', 'write')
-  const reader = await room.enter('reader', 'read')
+  const { scene, rotate, enter } = await startRoom()
+  const bob = await enter('bob', 'write')
 
   for (let week = 0; week < 52; week++) {
-    lines(bob).push([`week ${week}`])
-    await document.settle([bob, reader])
-    await room.rotate()
+    await write(bob, `week ${week}`)
+    await sync(bob)
+    await rotate(SECOND)
   }
 
-  const { log } = document.edge.server
-  const sent: Uint8Array[] = []
-  while (sent.length < log.roster.version) {
-    sent.push(...log.rosterStore.entriesAfter(sent.length))
+  let rosterBytes = 0
+  scene.wire(scene.team.device('erin')).toClient = (bytes, pass) => {
+    const frame = parseDocumentFrame(bytes)
+    for (const entry of frame?.kind === 'page' ? parsePage(frame.payload).roster : []) {
+      rosterBytes += entry.length
+    }
+
+    pass(bytes)
   }
 
-  const bytes = sent.reduce((sum, entry) => sum + entry.length, 0)
-  expect(bytes).toBeLessThan(500_000)
-  expect(read(await room.enter('erin', 'read'))).toHaveLength(52)
+  expect(read(await enter('erin', 'read'))).toHaveLength(52)
+  expect(rosterBytes).toBeGreaterThan(0)
+  expect(rosterBytes).toBeLessThan(500_000)
 })

@@ -1,19 +1,20 @@
-// Runs a few random schedules, plus every schedule that has ever failed.
-// `npm run test:long -- documents --schedules` runs 100,000.
+// Runs random schedules, plus every schedule that has ever failed.
+// `npm run test:long -- documents --schedules` runs thousands.
 
 import { expect, it } from 'vitest'
-import { playDocumentSchedule } from './simulation/schedule.ts'
-import { failingSeeds } from './simulation/schedules.ts'
+import { cases } from '../support/cases.ts'
+import { playDocumentSchedule } from './schedule.ts'
+import { failingSeeds } from './schedules.ts'
 
-it('all members converge, and no saved edit is lost', async () => {
-  let checkpoints = 0
-  for (const seed of [...failingSeeds(), ...Array(12).keys()]) {
-    checkpoints += (await playDocumentSchedule(seed)).checkpoints
-  }
+const seeds = new Set([...failingSeeds(), ...Array(cases(200, 16)).keys()])
 
-  expect(checkpoints).toBeGreaterThan(0)
+it.each([...seeds])('all members converge, and no saved edit is lost (seed %i)', async (seed) => {
+  await playDocumentSchedule(seed)
 })
 
-it('the same seed produces the same schedule', async () => {
-  expect(await playDocumentSchedule(3)).toEqual(await playDocumentSchedule(3))
+it('the same seed produces the same schedule, in which the log is compacted', async () => {
+  const counts = await playDocumentSchedule(3)
+
+  expect(await playDocumentSchedule(3)).toEqual(counts)
+  expect(counts.checkpoints).toBeGreaterThan(0)
 })

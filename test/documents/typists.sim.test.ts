@@ -1,93 +1,86 @@
 // Tests how the writers of a crowded document share log entries.
 
 import { expect, it } from 'vitest'
-import * as Y from 'yjs'
-import type { Replica } from '../../client/documents/replica.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
-import type { SimulatedDevice } from './simulation/device.ts'
-import { SimulatedDocument } from './simulation/document.ts'
-
-const replica = (device: SimulatedDevice) => device.replica as Replica
-const body = (device: SimulatedDevice) => replica(device).doc.getText()
+import type { DocumentCopy } from '../sim/clients/document-copy.ts'
+import { SECOND } from '../sim/clients/team.ts'
+import { HostileClient } from './hostile-client.ts'
+import { updateOf } from './hostile-updates.ts'
+import { crash, frameKind, insert, startScene } from './scene.ts'
 
 async function startCrowd(size: number) {
-  const document = await SimulatedDocument.create(1)
-  const writers = [document.owner]
+  const { scene, team, log, ada } = await startScene()
+  const writers = [ada]
   while (writers.length < size) {
-    writers.push(await document.admit(`writer ${writers.length}`, 'write'))
+    writers.push(await scene.admit(`writer-${writers.length}`, 'write'))
   }
 
-  await document.pass(10_000)
+  const invitation = await scene.invite('read')
+  await team.advance(10 * SECOND)
 
-  const type = async (typists: SimulatedDevice[], seconds: number) => {
+  const typeFor = async (seconds: number, typists: DocumentCopy[]) => {
     for (let second = 0; second < seconds; second++) {
       for (const typist of typists) {
-        body(typist).insert(0, 'x')
+        await insert(typist, 'x')
       }
 
-      await document.pass(1_000)
+      await team.advance(SECOND)
     }
   }
 
-  const readLog = async () => body(await document.admit('newcomer', 'read')).toString()
-  return { document, writers, type, readLog }
+  /** Resolves to the text that the log has once the writers have saved their edits. */
+  const readLog = async (typists: DocumentCopy[]) => {
+    await team.until(() => typists.every(({ document }) => document.saved === 'edge'))
+    await crash(...typists)
+    return (await scene.open('newcomer', invitation)).text
+  }
+
+  return { scene, team, log, writers, typeFor, readLog }
 }
 
 it('eight typists append little more than one would, even if their leader crashes', async () => {
-  const { document, writers, type, readLog } = await startCrowd(8)
-  const [leader, ...others] = writers.toReversed() as [SimulatedDevice, ...SimulatedDevice[]]
+  const { log, writers, typeFor, readLog } = await startCrowd(8)
+  const [leader, ...others] = writers.toReversed() as [DocumentCopy, ...DocumentCopy[]]
 
-  await type([leader], 1)
-  await type(writers, 20)
-  leader.kill(...leader.tabs)
-  await type(others, 20)
-  await document.settle(others)
+  await typeFor(1, [leader])
+  await typeFor(20, writers)
+  leader.tab.crash()
+  await typeFor(20, others)
 
-  expect(document.edge.server.log.head.seq).toBeLessThanOrEqual(12)
-  expect(await readLog()).toHaveLength(1 + 8 * 20 + 7 * 20)
+  expect(await readLog(others)).toHaveLength(1 + 8 * 20 + 7 * 20)
+  expect(log.head.seq).toBeLessThanOrEqual(12)
 })
 
 it('an edit that the leader leaves out stays unsaved until its author appends it', async () => {
-  const { document, writers, type } = await startCrowd(4)
-  const [leader, author] = writers as [SimulatedDevice, SimulatedDevice]
-  replica(author).logSync.send = () => {} // Its live edits reach nobody.
+  const { scene, log, writers, typeFor } = await startCrowd(4)
+  const [leader, author] = writers as [DocumentCopy, DocumentCopy]
+  scene.wire(author).toEdge = (frame, pass) => frameKind(frame) === 'edit' || pass(frame)
 
-  await type([leader], 1)
-  body(author).insert(0, 'mine')
-  await type([leader], 6)
-  expect(document.edge.server.log.head.seq).toBe(2)
-  expect(replica(author).hasUnsentEdits).toBe(true)
+  await typeFor(1, [leader])
+  await insert(author, 'mine')
+  await typeFor(6, [leader])
+  expect([log.head.seq, author.document.saved]).toEqual([2, 'device'])
 
-  await type([leader], 6)
-  expect(replica(author).hasUnsentEdits).toBe(false)
-  expect(body(leader).toString()).toContain('mine')
+  await typeFor(6, [leader])
+  expect(author.document.saved).toBe('edge')
+  expect(leader.text).toContain('mine')
 })
 
 it.each(['writer', 'reader', 'removed writer'])(
   'only a writer gets a live edit into the log, even if the edge relays that of a %s',
   async (who) => {
-    const { document, writers, type, readLog } = await startCrowd(4)
-    const eve = await document.admit('eve', who === 'reader' ? 'read' : 'write')
-    const { keys } = replica(eve).membership
-
+    const { scene, team, writers, typeFor, readLog } = await startCrowd(4)
+    const eve = await HostileClient.admit(scene, 'eve', who === 'reader' ? 'read' : 'write')
     if (who === 'removed writer') {
-      const admin = replica(document.owner)
-      document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
+      await scene.remove(eve)
     }
 
-    await document.pass(5_000)
+    await team.advance(5 * SECOND)
 
-    const draft = new Y.Doc()
-    draft.getText().insert(0, 'E')
-    const sealed = await keys?.sealLive(Y.encodeStateAsUpdate(draft), true)
+    const update = updateOf(1, (doc) => doc.getText().insert(0, 'E'))
+    scene.broadcast(documentFrame('edit', 1, await eve.keys.sealLive(update, true)))
+    await typeFor(2, writers)
 
-    for (const client of document.edge.server.clients) {
-      client.send(documentFrame('edit', 1, sealed))
-    }
-
-    await type(writers, 2)
-    await document.settle(writers)
-
-    expect((await readLog()).includes('E')).toBe(who === 'writer')
+    expect((await readLog(writers)).includes('E')).toBe(who === 'writer')
   },
 )

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { applyUpdates, mergeLog } from '../../client/documents/updates.ts'
+import { applyUpdates, mergeLog, tryUpdates } from '../../client/documents/updates.ts'
 import { Random } from '../faults/payloads.ts'
 
 const WRITERS = 4
@@ -128,4 +128,20 @@ it('shows the same content for any order and grouping, also by way of a checkpoi
     const checkpoint = mergeLog(arrivals.slice(0, half))!
     expect(readContent([checkpoint, ...arrivals.slice(half)]), `seed ${seed}`).toEqual(expected)
   }
+})
+
+it('notices a deep deletion even if Yjs cleans up formatting afterwards', () => {
+  const source = new Y.Doc({ gc: false })
+  source.getText('body').insert(0, 'a', { bold: true })
+
+  let map = source.getMap('nested')
+  for (let depth = 0; depth < 1_100; depth++) {
+    map = map.set('child', new Y.Map())
+  }
+  source.getMap('nested').delete('child')
+
+  const target = new Y.Doc()
+  target.getText('body')
+
+  expect(tryUpdates(target, [Y.encodeStateAsUpdate(source)])).toBe(false)
 })

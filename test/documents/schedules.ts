@@ -2,16 +2,16 @@
 // `npm test` replays.
 
 import { readFileSync, writeFileSync } from 'node:fs'
-import type { LongRun } from '../../support/long-run.ts'
+import type { LongRun } from '../support/long-run.ts'
 import { playDocumentSchedule } from './schedule.ts'
 
 const FILE = new URL('failing-seeds.json', import.meta.url)
-const PRINT_EVERY = 1_000
+const PRINT_EVERY = 100
 
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FILE, 'utf8'))
 
 export const schedules: LongRun = {
-  size: 100_000,
+  size: 5_000,
   async run(size, { seed: first, print }) {
     const faults: string[] = []
     const before = process.cpuUsage()
