@@ -155,6 +155,7 @@ describe('a false checkpoint', () => {
       await type(ada, ['good'])
       await crash(ada)
       await forge(content(stateOf(ada)), { isSealed })
+      scene.expectsStackOverflow = true
 
       // A checkpoint that breaks Yjs damages the copy that meets it first.
       const tab = await scene.openTab('bob')
@@ -284,8 +285,8 @@ describe('key envelopes', () => {
 
     // Apart from the roster, Bob's copy holds one letter.
     const rosterBytes = entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
-    const rows = bob.tab.device.disk.rows.filter(({ rowKey }) => rowKey.includes(scene.id))
-    const bytesOnDevice = rows.reduce((sum, { bytes }) => sum + (bytes?.length ?? 0), 0)
+    const rows = await scene.listStoredRows(await scene.openTab(bob.tab.device))
+    const bytesOnDevice = [...rows.values()].reduce((sum, { length }) => sum + length, 0)
     expect(bytesOnDevice).toBeGreaterThan(rosterBytes / 2)
     expect(bytesOnDevice).toBeLessThan(rosterBytes + 2 * KEY_ENVELOPE_BYTES)
   })

@@ -175,7 +175,7 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
 
 it("counts a peer's malformed messages as dropped, and goes on syncing with it", async () => {
   const { team, ada, eve } = await setUp('write')
-  const countDropped = () => ada.tab.waypost.status().report.dropped.malformed ?? 0
+  const countDropped = () => ada.tab.waypost.status().report.drops.malformed ?? 0
 
   const stateVector = Uint8Array.of(0)
   const messages = [

@@ -26,27 +26,26 @@ import {
   type,
 } from './scene.ts'
 
-/** The document stays off Bob's list, so it moves only when his new identity opens it. */
-const UNLISTED = { listed: false }
-
 async function setUp(role: Role, options?: SceneOptions) {
   const { scene, team, log, ada } = await startScene(options)
-  const features = [team.sdk.getUsers]
-  const tab = await scene.openTab('bob', { features })
-  const bob = await openCopy(tab, await scene.invite(role), UNLISTED)
+  const tab = await scene.openTab('bob')
+  const bob = await openCopy(tab, await scene.invite(role))
   const oldKeys = await scene.keysOf(tab)
   await sync(bob, ada)
 
-  /** Replaces Bob's identity, and resolves to a tab of the new one on the same device. */
+  /**
+   * Replaces Bob's identity, and resolves to a tab of the new one on the same device. We leave out
+   * the move of his documents, so this one moves only when that tab opens it.
+   */
   async function replaceIdentity(): Promise<Tab> {
     const secret = () => team.secret('bob', 2)
     await bob.close()
     await tab.run((waypost) =>
-      team.sdk.runReplacement(waypost, { secret }, async () => team.sdk.moveDocuments),
+      team.sdk.runReplacement(waypost, { secret }, async () => undefined),
     )
     tab.crash()
 
-    return scene.openTab('bob', { features, version: 2 })
+    return scene.openTab('bob', { version: 2 })
   }
 
   /** Makes a tab's identity a member, without opening the document in it. */
@@ -59,7 +58,7 @@ async function setUp(role: Role, options?: SceneOptions) {
     return keys
   }
 
-  const open = (newTab: Tab) => openCopy(newTab, scene.url, UNLISTED)
+  const open = (newTab: Tab) => openCopy(newTab, scene.url)
   return { scene, team, log, ada, bob, oldKeys, replaceIdentity, inviteIdentity, open }
 }
 

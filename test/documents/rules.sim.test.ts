@@ -2,7 +2,8 @@
 // is damaged.
 
 import { describe, expect, it, vi } from 'vitest'
-import { concat, Writer } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { openEpochs, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { KEY_ENVELOPE_BYTES, type LogEntry } from '../../protocol/documents/entry.ts'
@@ -285,6 +286,7 @@ describe('a malicious update', () => {
     await mallory.appendEdit(updateOf(1, (doc) => doc.getText().insert(0, 'a')))
     await sync(ada)
     await type(ada, 'b')
+    scene.expectsStackOverflow = true
     await mallory.appendEdit(harmfulUpdate())
     await team.advance(2 * SECOND)
 
@@ -349,7 +351,7 @@ it.each([0, 1])(
     const { device } = ada.tab
     await type(ada, 'abc')
     await team.advance(SECOND)
-    const syncedRows = device.disk.rows.filter(({ rowKey }) => rowKey.includes(scene.id))
+    const syncedRows = await scene.listStoredRows(ada.tab)
 
     device.goOffline()
     await ada.run(({ doc }) => {
@@ -358,13 +360,19 @@ it.each([0, 1])(
       }
     })
     await crash(ada)
-    expect(device.disk.rows.length).toBeLessThan(200)
+
+    const tab = await scene.openTab(device)
+    const rows = await scene.listStoredRows(tab)
+    expect(rows.size).toBeLessThan(200)
 
     // A row that has been written since may hold the unsent edits.
-    const unchanged = syncedRows.filter((row) => device.disk.rows.includes(row))
+    const unchanged = [...syncedRows].filter(([key, bytes]) => equalBytes(bytes, rows.get(key) ?? NO_BYTES))
     const lost = unchanged.filter((_, index) => index % 2 === parity)
     expect(lost).not.toEqual([])
-    device.disk.loseRows(lost.map(({ rowKey }) => rowKey))
+
+    const { storage } = team.sdk.getFeatureHost(tab.waypost, 'documents')
+    await tab.run(() => storage.commit(new Map(lost.map(([key]) => [key, undefined]))))
+    tab.crash()
 
     device.goOnline()
     expect((await scene.open(device)).text).toBe(`abc${'x'.repeat(600)}`)

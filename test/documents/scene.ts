@@ -2,7 +2,7 @@
 // sees the edge through its rows (`EdgeLog`), and makes it lie by changing those rows or the frames
 // on a device's sockets (`Wire`). hostile-client.ts adds members that break the rules.
 
-import type { PrivateDocumentOptions, Role, SharedDocument } from '../../client/documents/index.ts'
+import type { Role, SharedDocument } from '../../client/documents/index.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
@@ -71,6 +71,8 @@ export class Scene {
   url = ''
   /** Set for a room's document. */
   room: string | undefined
+  /** Set this before an update breaks Yjs, because clients report its stack overflow. */
+  expectsStackOverflow = false
   /** The copy that invites new members. */
   admin!: DocumentCopy
   readonly #hasLinks: boolean
@@ -99,12 +101,19 @@ export class Scene {
     const tab = await device.open({ features: [], relayOnly: !this.#hasLinks, ...options })
     this.wire(tab).attach(tab)
 
+    const uncaught = tab.page.uncaught.bind(tab.page)
+    tab.page.uncaught = (error) => {
+      if (!(this.expectsStackOverflow && error instanceof RangeError)) {
+        uncaught(error)
+      }
+    }
+
     return tab
   }
 
   /** Opens the document in a new tab, and waits until that has caught up. */
-  async open(who: string | Device, url = this.url, options?: PrivateDocumentOptions) {
-    const copy = await openCopy(await this.openTab(who), url, options)
+  async open(who: string | Device, url = this.url): Promise<DocumentCopy> {
+    const copy = await openCopy(await this.openTab(who), url)
     await sync(copy)
 
     if (this.admin.tab.page.isDead && copy.tab.device === this.admin.tab.device) {
@@ -160,6 +169,15 @@ export class Scene {
       const seed = await self.secret(`member ${this.id}`)
       return memberKeys(this.suite, seed, { id: self.bytes, key: self.key })
     })
+  }
+
+  /** Resolves to the decrypted rows that a device stores under this document's id. */
+  async listStoredRows(tab: Tab): Promise<Map<string, Uint8Array>> {
+    const rows = await tab.run((waypost) =>
+      this.team.sdk.getFeatureHost(waypost, 'documents').storage.list(''),
+    )
+
+    return new Map(rows.filter(([key]) => key.includes(this.id)))
   }
 
   keysOfInvitation(url: string): Promise<MemberKeys> {

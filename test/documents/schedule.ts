@@ -43,7 +43,7 @@ const STEP_KINDS = Object.entries(WEIGHTS).flatMap(([kind, weight]) =>
 const EDGE_KINDS = ['honest', 'lying', 'forgetful'] as const
 /** The fraction of frames that a lying edge corrupts, drops or replaces with earlier ones. */
 const LIE_SHARE = 0.1
-const LONG_SHARE = 0.3
+const LONG_SHARE = 0.5
 const FALSE_CHECKPOINT_SHARE = 0.3
 /** The fraction of attacks that break Yjs. Each takes as long as a whole ordinary schedule. */
 const HARMFUL_SHARE = 0.03
@@ -391,6 +391,7 @@ class Schedule {
       await client.appendCheckpoint(EMPTY_UPDATE, { isSealed: random.chance(0.5) })
     } else if (random.chance(HARMFUL_SHARE)) {
       this.#counts.harmful++
+      scene.expectsStackOverflow = true
       await client.appendEdit(harmfulUpdate())
     } else {
       const garbage = this.#makeGarbage()
@@ -617,9 +618,9 @@ class Schedule {
         throw new Error(`a closed client still has a timer of ${timers[0]?.delayMs} ms`)
       }
 
-      // Yjs itself listens for `load` and `sync`.
+      // Yjs itself listens for `load` and `sync`. A closed document still reports a lost edit.
       const events = [...document.doc._observers.keys()].filter(
-        (event) => !['load', 'sync'].includes(event),
+        (event) => !['load', 'sync', 'update', 'destroy'].includes(event),
       )
       if (events.length > 0) {
         throw new Error(`a closed document still listens for ${events}`)

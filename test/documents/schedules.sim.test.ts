@@ -1,5 +1,5 @@
 // Runs random schedules, plus every schedule that has ever failed.
-// `npm run test:long -- documents --schedules` runs thousands.
+// `npm run test:long -- documents --schedules` runs 5,000.
 
 import { expect, it } from 'vitest'
 import { cases } from '../support/cases.ts'

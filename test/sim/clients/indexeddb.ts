@@ -261,13 +261,6 @@ export class Disk {
     }
   }
 
-  /** Deletes single rows, as a damaged disk might. */
-  loseRows(keys: readonly string[]): void {
-    for (const table of this.#tables.values()) {
-      table.rows = table.rows.filter(({ rowKey }) => !keys.includes(rowKey))
-    }
-  }
-
   /** Deletes all data, even if pages are using it. */
   evict(): void {
     this.loseConnections()
