@@ -30,6 +30,7 @@ const EXPENSIVE = [
   'dag/dag.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
   'documents/{checkpoints,hostile-members,offline-attachments,presence}.sim',
+  'documents/{room-document,schedules,typists}.sim',
   'documents/{history-files,history-schema,mail-history}.sim',
   'documents/{identity-replacement,interruptions,life-cycle}.sim',
   'mail/crypto/{forgeries,implementations,secrecy}',

@@ -155,7 +155,7 @@ describe('a false checkpoint', () => {
       await type(ada, ['good'])
       await crash(ada)
       await forge(content(stateOf(ada)), { isSealed })
-      scene.expectsStackOverflow = true
+      scene.expectsBrokenYjs = true
 
       // A checkpoint that breaks Yjs damages the copy that meets it first.
       const tab = await scene.openTab('bob')

@@ -2,7 +2,7 @@
 // links. It speaks the format of protocol/documents/README.md by itself, and reads the roster from
 // the edge's rows, as if the edge were on its side.
 
-import type { FeatureHost, FeatureSocket } from '../../client/core/index.ts'
+import type { FeatureHost, FeatureSocket, PeerId } from '../../client/core/index.ts'
 import type { Role } from '../../client/documents/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
@@ -204,7 +204,7 @@ export class HostileClient extends Member {
   /** Resolves when the victim's client has the message, which it may then ignore. */
   tell({ tab }: Victim, message: object): Promise<void> {
     const bytes = concat([this.#tag, encodeCbor([message], 'message')])
-    return this.tab.run(() => this.#host.peers.send(tab.waypost.id, bytes))
+    return this.tab.run(() => this.#host.peers.send(tab.waypost.id as PeerId, bytes))
   }
 
   /** Claims to be offline and to have nothing, which makes a member send its content. */

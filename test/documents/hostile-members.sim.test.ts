@@ -3,6 +3,7 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
+import type { ClientReport } from '../../client/core/base/status-report.ts'
 import type { Role } from '../../client/documents/index.ts'
 import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'
@@ -175,7 +176,7 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
 
 it("counts a peer's malformed messages as dropped, and goes on syncing with it", async () => {
   const { team, ada, eve } = await setUp('write')
-  const countDropped = () => ada.tab.waypost.status().report.drops.malformed ?? 0
+  const countDropped = () => (ada.tab.waypost.status().report as ClientReport).drops.malformed
 
   const stateVector = Uint8Array.of(0)
   const messages = [

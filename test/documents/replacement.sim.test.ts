@@ -111,6 +111,7 @@ it.each(['refuses', 'ignores'])(
 
     if (how === 'refuses') {
       expect(next.document.error?.code).toBe('read-only')
+      expect(next.tab.page.directMessages).toBeGreaterThan(0)
     }
 
     // A linked member would append the edit under the same keys.
@@ -119,7 +120,6 @@ it.each(['refuses', 'ignores'])(
     await team.advance(10 * SECOND)
     await insert(next, 'b')
     await team.advance(5 * SECOND)
-    expect(next.tab.page.directMessages).toBeGreaterThan(0)
     expect(ada.text).toBe('')
 
     for (const wire of wires) {
@@ -139,12 +139,14 @@ it('an admin whose old and new keys are both members sends no edit while the edg
   await inviteIdentity(tab, 'admin')
 
   const wire = scene.wire(tab)
-  wire.toEdge = (frame, pass) => appendedKind(frame) === 'leave' || pass(frame)
+  const ignored: Uint8Array[] = []
+  wire.toEdge = (frame, pass) => (appendedKind(frame) === 'leave' ? ignored.push(frame) : pass(frame))
+
   const next = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, scene.url))
   await team.advance(2 * SECOND)
   await tab.run(() => next.doc.getText().insert(0, 'a'))
   await team.advance(5 * SECOND)
-  expect([next.role, ada.text]).toEqual(['admin', ''])
+  expect([ignored.length > 0, ada.text]).toEqual([true, ''])
 
   wire.toEdge = undefined
   team.edge.restart(0)

@@ -286,7 +286,7 @@ describe('a malicious update', () => {
     await mallory.appendEdit(updateOf(1, (doc) => doc.getText().insert(0, 'a')))
     await sync(ada)
     await type(ada, 'b')
-    scene.expectsStackOverflow = true
+    scene.expectsBrokenYjs = true
     await mallory.appendEdit(harmfulUpdate())
     await team.advance(2 * SECOND)
 

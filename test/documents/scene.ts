@@ -45,6 +45,9 @@ export const NAME = 'notes'
 /** Several attacks upload more than a user's daily budget. */
 const LARGE_BUDGETS = { BUDGET_SCALE: '1000', USER_BUDGET_SCALE: '1000' }
 
+/** Yjs overflows its stack, and may then find its structures inconsistent. */
+const BROKEN_YJS = /Maximum call stack size exceeded|Unexpected case/
+
 export interface SceneOptions extends TeamOptions {
   /** Lets the tabs open direct links. */
   readonly hasLinks?: boolean
@@ -71,8 +74,8 @@ export class Scene {
   url = ''
   /** Set for a room's document. */
   room: string | undefined
-  /** Set this before an update breaks Yjs, because clients report its stack overflow. */
-  expectsStackOverflow = false
+  /** Set this before an update breaks Yjs, because clients report what Yjs then throws. */
+  expectsBrokenYjs = false
   /** The copy that invites new members. */
   admin!: DocumentCopy
   readonly #hasLinks: boolean
@@ -103,7 +106,7 @@ export class Scene {
 
     const uncaught = tab.page.uncaught.bind(tab.page)
     tab.page.uncaught = (error) => {
-      if (!(this.expectsStackOverflow && error instanceof RangeError)) {
+      if (!(this.expectsBrokenYjs && BROKEN_YJS.test(`${error}`))) {
         uncaught(error)
       }
     }

@@ -78,6 +78,8 @@ interface User {
   readonly editors: Set<Editor>
   /** The marks of the edits that a tab has reported as saved. */
   readonly saved: Record<'device' | 'edge', Set<string>>
+  /** If so, an edit that was saved at the edge may never have reached the device. */
+  hadFullDisk?: boolean
 }
 
 const marksOf = ({ document }: Editor) => [...document.doc.getMap('marks').keys()].sort()
@@ -237,6 +239,7 @@ class Schedule {
 
       case 'fill':
         user.device.disk.isFull = !user.device.disk.isFull
+        user.hadFullDisk = true
         return
 
       case 'remove':
@@ -391,7 +394,7 @@ class Schedule {
       await client.appendCheckpoint(EMPTY_UPDATE, { isSealed: random.chance(0.5) })
     } else if (random.chance(HARMFUL_SHARE)) {
       this.#counts.harmful++
-      scene.expectsStackOverflow = true
+      scene.expectsBrokenYjs = true
       await client.appendEdit(harmfulUpdate())
     } else {
       const garbage = this.#makeGarbage()
@@ -499,8 +502,11 @@ class Schedule {
     newcomer ??= await this.#admitNewcomer()
     const editors = await this.#settleAll([...staying, newcomer])
 
+    // Whatever the edge has lost, the devices upload again.
+    const withOwnCopy = staying.filter(({ hadFullDisk }) => !hadFullDisk)
+    const expected = [...savedBy(staying, 'device'), ...savedBy(withOwnCopy, 'edge')]
     for (const editor of editors) {
-      this.#expectMarks(editor, [...savedBy(staying, 'device'), ...savedBy(staying, 'edge')])
+      this.#expectMarks(editor, expected)
     }
 
     // Compare only writers: a reader may hold content that the edge has lost, but cannot upload it.
@@ -550,7 +556,11 @@ class Schedule {
       return this.#settle(user, false)
     }
 
-    if (code !== 'none') {
+    // A reader that has content which the log has lost cannot upload it, and reports `read-only`.
+    const isLogReliable = this.#edgeKind === 'honest' && this.#counts.falseCheckpoints === 0
+    if (code === 'read-only' && document.role === 'read' && !isLogReliable) {
+      await this.#scene.team.advance(SECOND)
+    } else if (code !== 'none') {
       throw new Error(`${user.device.name} cannot sync: ${code} (the edge is ${this.#edgeKind})`)
     }
 

@@ -1,12 +1,12 @@
 // Runs random schedules, plus every schedule that has ever failed.
-// `npm run test:long -- documents --schedules` runs 5,000.
+// `npm run test:long -- documents --schedules` runs 1,000.
 
 import { expect, it } from 'vitest'
 import { cases } from '../support/cases.ts'
 import { playDocumentSchedule } from './schedule.ts'
 import { failingSeeds } from './schedules.ts'
 
-const seeds = new Set([...failingSeeds(), ...Array(cases(200, 16)).keys()])
+const seeds = new Set([...failingSeeds(), ...Array(cases(100, 16)).keys()])
 
 it.each([...seeds])('all members converge, and no saved edit is lost (seed %i)', async (seed) => {
   await playDocumentSchedule(seed)

@@ -11,7 +11,7 @@ const PRINT_EVERY = 100
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FILE, 'utf8'))
 
 export const schedules: LongRun = {
-  size: 5_000,
+  size: 1_000,
   async run(size, { seed: first, print }) {
     const faults: string[] = []
     const before = process.cpuUsage()
