@@ -6,11 +6,7 @@ import * as Y from 'yjs'
 import { encode, u64 } from '../../protocol/core/base/codec.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { RESTORE_WINDOW_MS } from '../../protocol/documents/compaction.ts'
-import {
-  encodedSize,
-  KEY_ENVELOPE_BYTES,
-  parseLogEntry,
-} from '../../protocol/documents/entry.ts'
+import { encodedSize, KEY_ENVELOPE_BYTES, parseLogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame, parseDocumentFrame, parsePage } from '../../protocol/documents/frames.ts'
 import { REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
 import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'

@@ -2,13 +2,14 @@
 // links. It speaks the format of protocol/documents/README.md by itself, and reads the roster from
 // the edge's rows, as if the edge were on its side.
 
-import type { FeatureHost, FeatureSocket, PeerId } from '../../client/core/index.ts'
+import type { FeatureHost, FeatureSocket } from '../../client/core/index.ts'
 import type { Role } from '../../client/documents/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/derive-key.ts'
 import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
@@ -79,7 +80,12 @@ export class HostileClient extends Member {
     this.#host.peers.onMessage((_, bytes) => this.overheard.push(bytes))
 
     const { id, room } = scene
-    const firstRead = { ...LOG_START, accessKey: self.accessKey, rosterVersion: 0, checkpointSeq: 0 }
+    const firstRead = {
+      ...LOG_START,
+      accessKey: self.accessKey,
+      rosterVersion: 0,
+      checkpointSeq: 0,
+    }
     this.#socket = this.#host.edge.createSocket({
       path: `v1/documents/${id}${room === undefined ? '' : `?room=${room}`}`,
       scope: room ?? DOCUMENT_SCOPE + id,

@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { Role } from '../../client/documents/index.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import {
@@ -10,7 +11,6 @@ import {
   memberRecord,
 } from '../../protocol/documents/crypto/member-keys.ts'
 import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { openCopy } from '../sim/clients/document-copy.ts'
 import { SECOND, type Tab } from '../sim/clients/team.ts'
 import { HostileClient } from './hostile-client.ts'
@@ -40,9 +40,7 @@ async function setUp(role: Role, options?: SceneOptions) {
   async function replaceIdentity(): Promise<Tab> {
     const secret = () => team.secret('bob', 2)
     await bob.close()
-    await tab.run((waypost) =>
-      team.sdk.runReplacement(waypost, { secret }, async () => undefined),
-    )
+    await tab.run((waypost) => team.sdk.runReplacement(waypost, { secret }, async () => undefined))
     tab.crash()
 
     return scene.openTab('bob', { version: 2 })
@@ -140,7 +138,8 @@ it('an admin whose old and new keys are both members sends no edit while the edg
 
   const wire = scene.wire(tab)
   const ignored: Uint8Array[] = []
-  wire.toEdge = (frame, pass) => (appendedKind(frame) === 'leave' ? ignored.push(frame) : pass(frame))
+  wire.toEdge = (frame, pass) =>
+    appendedKind(frame) === 'leave' ? ignored.push(frame) : pass(frame)
 
   const next = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, scene.url))
   await team.advance(2 * SECOND)

@@ -23,13 +23,14 @@ const ROOM = 'board'
 type Board = DocumentCopy<RoomDocument>
 
 const read = ({ document }: Board) => document.doc.getArray<string>('lines').toArray().sort()
-const write = (board: Board, line: string) => board.run(({ doc }) => doc.getArray('lines').push([line]))
+const write = (board: Board, line: string) =>
+  board.run(({ doc }) => doc.getArray('lines').push([line]))
 const accessFor = (role: GroupRole): Access => ({ readOnly: role === 'read' ? [ROOM] : [] })
 const respond = (key: RoomKey | undefined) => FakeResponse.json(key)
 
-async function startRoom(options?: SceneOptions) {
-  const scene = await Scene.start(options)
-  const { team, suite, log } = scene
+/** Creates the room's document, and resolves to the server's client, which is its only admin. */
+async function createDocument(scene: Scene): Promise<HostileClient> {
+  const { suite } = scene
   const tab = await scene.openTab('server')
   const salt = suite.random(32)
   scene.id = toBase64url(await documentId(suite.hash, parsePeerId(tab.waypost.id), salt))
@@ -37,6 +38,14 @@ async function startRoom(options?: SceneOptions) {
 
   const admin = await HostileClient.open(scene, tab)
   await admin.append(await admin.create(salt))
+
+  return admin
+}
+
+async function startRoom(options?: SceneOptions) {
+  const scene = await Scene.start(options)
+  const { team, suite, log } = scene
+  const admin = await createDocument(scene)
 
   const users = new Map<string, Access>()
   const seeds = new Map<GroupRole, Uint8Array>()
@@ -249,7 +258,10 @@ it.each([
     await mallory.linkTo(...victims)
 
     const update = updateOf(1, (doc) => doc.getArray('lines').push(['hostile']))
-    const attempts = [await mallory.keys.seal('peer', update), await mallory.keys.sealLive(update, true)]
+    const attempts = [
+      await mallory.keys.seal('peer', update),
+      await mallory.keys.sealLive(update, true),
+    ]
 
     for (const victim of victims) {
       scene.wire(victim).cut()

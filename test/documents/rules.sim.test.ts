@@ -103,7 +103,10 @@ describe('the roster', () => {
 })
 
 /** Lets a test see the calls of the budgets' ledger, and answer them in its place. */
-function interceptLedger(team: Team, answer: (method: string, args: readonly unknown[]) => unknown) {
+function interceptLedger(
+  team: Team,
+  answer: (method: string, args: readonly unknown[]) => unknown,
+) {
   const services = team.edge.env.SERVICE_OBJECTS as ServiceEnv['SERVICE_OBJECTS']
   const { getByName } = services
 
@@ -171,7 +174,8 @@ describe('a removal', () => {
 
     const attempts: (() => void)[] = []
     scene.wire(ada).toEdge = (frame, pass) => {
-      const isFirstRemoval = appendedKind(frame) === 'remove' && attempts.push(() => pass(frame)) === 1
+      const isFirstRemoval =
+        appendedKind(frame) === 'remove' && attempts.push(() => pass(frame)) === 1
       return isFirstRemoval || pass(frame)
     }
 
@@ -366,7 +370,9 @@ it.each([0, 1])(
     expect(rows.size).toBeLessThan(200)
 
     // A row that has been written since may hold the unsent edits.
-    const unchanged = [...syncedRows].filter(([key, bytes]) => equalBytes(bytes, rows.get(key) ?? NO_BYTES))
+    const unchanged = [...syncedRows].filter(([key, bytes]) =>
+      equalBytes(bytes, rows.get(key) ?? NO_BYTES),
+    )
     const lost = unchanged.filter((_, index) => index % 2 === parity)
     expect(lost).not.toEqual([])
 

@@ -3,7 +3,8 @@
 //
 // Members edit, crash, open more tabs, fill their disks, lose the edge or their links, leave and
 // are removed. One of them may be hostile. The edge hibernates, restarts, runs out of space, and
-// compacts the log after a few entries. In some schedules it also tampers with frames or loses data.
+// compacts the log after a few entries. In some schedules it also tampers with frames or loses
+// data.
 
 import * as Y from 'yjs'
 import type { PrivateDocument } from '../../client/documents/index.ts'
@@ -204,7 +205,9 @@ class Schedule {
       team.log?.('schedule', `${kind} (${user.device.name})`)
 
       await this.#step(kind, user)
-      await team.advance(random.chance(0.5) ? random.below(150) : Math.ceil(random.exponential(2_500)))
+      await team.advance(
+        random.chance(0.5) ? random.below(150) : Math.ceil(random.exponential(2_500)),
+      )
 
       this.#counts.checkpoints += log.checkpoint.seq > base ? 1 : 0
       this.#counts.steps++
@@ -259,7 +262,9 @@ class Schedule {
     const tab = await this.#scene.openTab(user.device)
     tab.page.cryptoMs = this.#random.pick([0, 0, 10])
 
-    const document = await tab.run((waypost) => team.sdk.openPrivateDocument(waypost, user.nameOrUrl))
+    const document = await tab.run((waypost) =>
+      team.sdk.openPrivateDocument(waypost, user.nameOrUrl),
+    )
     const editor = { tab, document, marks: [] as string[] }
     user.editors.add(editor)
 
@@ -398,7 +403,9 @@ class Schedule {
       await client.appendEdit(harmfulUpdate())
     } else {
       const garbage = this.#makeGarbage()
-      await client.append(await (random.chance(0.7) ? client.edit(garbage) : client.sign('edit', garbage)))
+      await client.append(
+        await (random.chance(0.7) ? client.edit(garbage) : client.sign('edit', garbage)),
+      )
     }
   }
 
