@@ -148,14 +148,15 @@ it.each([
 })
 
 it('a deletion that comes from a peer instead of the edge is ignored', async () => {
-  const { team, ada, eve, cutOff } = await setUp('admin')
+  const { scene, team, log, ada, eve, cutOff } = await setUp('admin')
   await cutOff(ada)
   await eve.tellRosterEntry(ada, await eve.sign('delete'))
   await eve.tellSealed(ada, 'update', await eve.keys.seal('peer', FORBIDDEN_UPDATE))
-  await team.advance(10 * SECOND)
+  await team.until(() => hasForbiddenEdit(ada.document.doc))
 
-  const { doc, state, role } = ada.document
-  expect([hasForbiddenEdit(doc), state, role]).toEqual([true, 'offline', 'admin'])
+  scene.wire(ada).mend()
+  await sync(ada)
+  expect(log.roster.isDeleted).toBe(false)
 })
 
 it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {

@@ -7,6 +7,7 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import { presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { documentFrame, encodeSender, RELAYED_PRESENCE } from '../../protocol/documents/frames.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
 import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
 import { HostileClient } from './hostile-client.ts'
 import { startScene } from './scene.ts'
@@ -189,6 +190,11 @@ it("the edge cannot pass off one member's presence as another's", async () => {
 
 it('lists a linked peer once it knows its user, and refuses an oversized presence', async () => {
   const { scene, team, ada } = await startScene({ hasLinks: true })
+
+  // The user directory would name Bob too.
+  ada.tab.page.intercept = async ({ url }, forward) =>
+    url.includes('/v1/users') ? new FakeResponse('', { status: 503 }) : forward()
+
   const bob = await HostileClient.admit(scene, 'bob', 'write')
   await bob.linkTo(ada)
   await bob.greet(ada)
@@ -199,7 +205,7 @@ it('lists a linked peer once it knows its user, and refuses an oversized presenc
   }
 
   await sendByLink('unnamed')
-  expect(ada.document.peers.filter(({ userId }) => userId !== 'bob')).toEqual([])
+  expect(ada.document.peers).toEqual([])
 
   // The edge names the sender of each presence that it relays. An empty one means "left".
   const left = await bob.keys.seal(presenceUse(bob.tab.waypost.id), new Uint8Array())
