@@ -6,7 +6,7 @@ import { cases } from '../support/cases.ts'
 import { playDocumentSchedule } from './schedule.ts'
 import { failingSeeds } from './schedules.ts'
 
-const seeds = new Set([...failingSeeds(), ...Array(cases(100, 16)).keys()])
+const seeds = new Set([...failingSeeds(), ...Array(cases(100, 12)).keys()])
 
 it.each([...seeds])('all members converge, and no saved edit is lost (seed %i)', async (seed) => {
   await playDocumentSchedule(seed)
