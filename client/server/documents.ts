@@ -8,7 +8,14 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { DOCUMENT_LOG_BYTES_MAX, JOB_BYTES_MAX, type JobInput } from '../../protocol/server/jobs.ts'
-import { buildCheckpoint, type Doc, mergeInHalves, replayIntoDoc, restoringUpdate, visitRanges } from '../documents/yjs.ts'
+import {
+  buildCheckpoint,
+  type Doc,
+  mergeInHalves,
+  replayIntoDoc,
+  restoringUpdate,
+  visitRanges,
+} from '../documents/yjs.ts'
 import type { Transport } from './transport.ts'
 
 /** Leaves space for the rest of the job. The edge would refuse a larger checkpoint too. */
@@ -19,10 +26,7 @@ const CHECKPOINT_BYTES_MAX = JOB_BYTES_MAX - KIB
  */
 const GROWTH_BYTES_MAX = DOCUMENT_LOG_BYTES_MAX - MIB
 
-export async function read(
-  transport: Transport,
-  version: JobInput<'readDocument'>,
-): Promise<Doc> {
+export async function read(transport: Transport, version: JobInput<'readDocument'>): Promise<Doc> {
   return replayIntoDoc(await readAndCompact(transport, version))
 }
 

@@ -5,13 +5,19 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { openDocument } from '../../client/documents/index.ts'
-import { RoomLog } from '../../client/server/member/room-log.ts'
 import { createBackend } from '../../client/server/index.ts'
 import { editDocument, readDocument } from '../../client/server/member/documents.ts'
 import { IdlePool } from '../../client/server/member/idle-pool.ts'
 import type { JobContext } from '../../client/server/member/job-context.ts'
+import { groupSeed, RoomLog } from '../../client/server/member/room-log.ts'
 import type { BackendSession } from '../../client/server/member/session.ts'
 import { Transport } from '../../client/server/transport.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
+import { RosterChanges } from '../../client/documents/members/roster-changes.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
+import { replayIntoDoc } from '../../client/documents/yjs.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { harmfulUpdate } from '../documents/hostile-updates.ts'
 import { newRoom, openClient } from '../support/clients.ts'
@@ -133,7 +139,8 @@ async function openLog(...args: Parameters<typeof RoomLog.open>): Promise<RoomLo
   return log
 }
 
-const fileUpdate = (bytes: number) => updateOf((doc) => doc.getArray().push([new Uint8Array(bytes)]))
+const fileUpdate = (bytes: number) =>
+  updateOf((doc) => doc.getArray().push([new Uint8Array(bytes)]))
 
 it('hands out a request for a checkpoint once, and no large edit displaces its upload', async () => {
   const log = await openLog(await openClient(edge.url, withAccess({})), newRoom(), 'content')
@@ -148,6 +155,36 @@ it('hands out a request for a checkpoint once, and no large edit displaces its u
 
   const sizes = (await log.read()).updates.map(({ length }) => length)
   expect(sizes).toEqual([checkpoint.length, edit.length])
+})
+
+it('repeats a rotation that an edit has overtaken, and retains that edit', async () => {
+  const [server, room] = [await openClient(edge.url, withAccess({})), newRoom()]
+  const roster = await openLog(server, room, 'roster')
+  await roster.addGroup('write')
+  const log = await openLog(server, room, 'content')
+
+  const { suite } = getFeatureHost(server, 'documents')
+  const self = await memberKeys(suite, await groupSeed(server, roster.epoch, 'write'))
+  const id = fromBase64url(roster.epoch.id) as Uint8Array
+  const documents = getOpenDocuments(await openClient(edge.url, withAccess({})))
+  const writer = await documents.load({ id, self, room: { name: room } })
+  await documents.connect(writer)
+
+  // The writer appends after the rotation has been built.
+  const { removeGroups } = RosterChanges.prototype
+  const builds = vi.spyOn(RosterChanges.prototype, 'removeGroups')
+  onTestFinished(() => builds.mockRestore())
+  builds.mockImplementationOnce(async function (this: RosterChanges) {
+    const entry = await removeGroups.call(this)
+    writer.doc.getArray().push(['late'])
+    await writer.sync()
+    return entry
+  })
+
+  await roster.rotate()
+
+  expect(roster.epoch.roles).toEqual([])
+  expect(replayIntoDoc((await log.read()).updates).getArray().toArray()).toEqual(['late'])
 })
 
 it('reconnects, and uploads its stored roster to an edge that has lost the document', async () => {

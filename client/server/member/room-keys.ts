@@ -30,8 +30,8 @@ import {
   owesStorageCharge,
   type RevocationCause,
 } from '../../../protocol/server/key-holders.ts'
-import type { RoomEpoch } from './room-log.ts'
 import { type HolderRecord, type Intent, RoomKeyRecords } from './room-key-records.ts'
+import type { RoomEpoch } from './room-log.ts'
 import { ROTATIONS_PER_JOB, RoomRotations, type RotationPorts } from './room-rotations.ts'
 
 /**

@@ -34,7 +34,11 @@ import {
 import type { CheckpointRequest, DocumentLog } from '../../../protocol/documents/room-log.ts'
 import type { Answer, LogRow } from '../../../protocol/documents/sync-types.ts'
 import { type FeatureHost, getFeatureHost, nowMs, type Waypost, within } from '../../core/index.ts'
-import { type DocumentAccess, derivePrivateAccess, getDocumentEdge } from '../../documents/access.ts'
+import {
+  type DocumentAccess,
+  derivePrivateAccess,
+  getDocumentEdge,
+} from '../../documents/access.ts'
 import {
   type LogConnection,
   type LogSocket,
@@ -162,7 +166,9 @@ export class RoomLog {
   private constructor(host: FeatureHost, access: DocumentAccess, purpose: Purpose) {
     this.#host = host
     this.#purpose = purpose
-    this.#members = new Membership(host.suite, access, (key, bytes) => this.#unsaved.set(key, bytes))
+    this.#members = new Membership(host.suite, access, (key, bytes) =>
+      this.#unsaved.set(key, bytes),
+    )
 
     // We cannot recognise harmful entries, so a rotation retains all. Each device skips them itself.
     this.#changes = new RosterChanges(this.#members, () => this.#rows)
@@ -329,11 +335,16 @@ export class RoomLog {
 
   /** Appends the entries that `build` returns, until the edge's roster leaves nothing to change. */
   #changeRoster(what: string, build: () => Promise<LogEntry | undefined>): Promise<void> {
-    return this.#call(what, async (connection, signal) => {
+    return this.#call(what, async (firstConnection, signal) => {
+      let connection = firstConnection
+
       for (let entry = await build(); entry !== undefined; entry = await build()) {
         // A removal is `stale` if we have missed an edit. The edge then pauses the writers, so they
         // cannot delay the next attempt.
-        const result = await connection.append({ entry }, { firstUnreadSeq: this.#position.seq + 1 })
+        const result = await connection.append(
+          { entry },
+          { firstUnreadSeq: this.#position.seq + 1 },
+        )
         if (!isStoredOrStale(result)) {
           throw refusedChangeError(result)
         }

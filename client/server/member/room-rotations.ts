@@ -9,8 +9,8 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
 import type { BackendStore, Safeguard } from '../../../protocol/server/backend-host.ts'
-import type { RoomEpoch, RoomRoster } from './room-log.ts'
 import type { Intent, RoomKeyRecords } from './room-key-records.ts'
+import type { RoomEpoch, RoomRoster } from './room-log.ts'
 
 /** Each rotation holds a roster in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
