@@ -460,7 +460,9 @@ export class Replica {
     options: CallOptions = {},
     closed = this.host.signal,
   ): Promise<Result> {
-    checkOptions(what, options, ['timeoutMs', 'signal'])
+    // The first opening of a document has no time limit of its own.
+    const timeoutMaxMs = options?.timeoutMs === Infinity ? Infinity : undefined
+    checkOptions(what, options, ['timeoutMs', 'signal'], timeoutMaxMs)
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
 
     const timeoutError = () => {
