@@ -34,14 +34,13 @@ export { withDownloadTimeout } from './base/lazy-code.ts'
 // Identities, and what the tabs of one identity share.
 export type { Identity } from './identity/identity.ts'
 export type { OpenIdentity } from './identity/open-identity.ts'
-export { withTabLock } from './identity/tab-lock.ts'
+export { TabLock, withTabLock } from './identity/tab-lock.ts'
 export { WriteBuffer } from './identity/write-buffer.ts'
 export { openSuite } from './identity/open-suite.ts'
 export {
   type Changes,
   DEVICE_REMOVED_KEY,
   type Processes,
-  type ProcessSignal,
   type StorageEntry,
 } from './identity/storage.ts'
 export {

@@ -1,8 +1,8 @@
 // Switches mail on, and has the calls for Web Push. Most of their code is loaded on demand.
 
 import { enableFeature, loadCode, type Waypost, whenReady } from '../core/index.ts'
-import type { MailStatus } from './mail-status.ts'
-import { open } from './open.ts'
+import type { MailStatus } from './mail.ts'
+import { open } from './router.ts'
 
 export type { MailStatus }
 

@@ -11,10 +11,6 @@
 //   peer/<address>       the session record and access key for one device of a peer
 //   prekeys, accessKey   this client's own keys
 //
-// A *sequence* is the numbered messages from one device to one identity at one priority. A large
-// message travels in several *parts*. A *receipt* tells the application what became of a message
-// that it has sent. An *access key* lets its holder write to a mailbox without a proof of work.
-//
 // Storage is authenticated, so a record that cannot be parsed must come from another version, and
 // is ignored.
 
@@ -41,7 +37,7 @@ export type Changes = Map<string, Uint8Array | undefined>
 
 const VERSION = 1
 
-/** Collects writes for a later commit. A `Changes` map does, and so does a `Journal`. */
+/** Collects writes for a later commit. A `Changes` map does, and so does a `WriteBuffer`. */
 interface ChangeSink {
   set(key: string, bytes: Uint8Array | undefined): unknown
 }
@@ -51,9 +47,8 @@ function table<Value>(folder: string, codec: t.Codec<Value>) {
   const versioned = t.prefixed(VERSION, codec)
 
   return {
-    /** Deletes the record if the value is undefined. */
-    write(changes: ChangeSink, key: string, value: Value | undefined): void {
-      changes.set(folder + key, value === undefined ? undefined : t.encode(versioned, value))
+    write(changes: ChangeSink, key: string, value: Value): void {
+      changes.set(folder + key, t.encode(versioned, value))
     },
 
     delete(changes: ChangeSink, key: string): void {

@@ -8,11 +8,11 @@ import { sharePending, withDeadline } from '../../protocol/core/base/promises.ts
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { Pins, Users } from '../users/index.ts'
+import type { Users } from '../users/index.ts'
 
 /**
  * How long a receipt waits for its user to be looked up. This is long enough for a slow lookup to
- * fall back on the *pin*, the key that this device remembers for the user.
+ * fall back on the user's pin.
  */
 const USER_ID_WAIT_MS = 3_000
 
@@ -29,18 +29,9 @@ export class UserLookups {
     this.#users = users
   }
 
-  /** The keys that this device remembers for other users. */
-  get pins(): Pins {
-    return this.#users.pins
-  }
-
-  get ownUserId(): string | undefined {
-    return this.#users.userId
-  }
-
   /** True if this client is the application's server, which only sends. */
   get isBackend(): boolean {
-    return this.ownUserId === SERVER_USER_ID
+    return this.#users.userId === SERVER_USER_ID
   }
 
   /**

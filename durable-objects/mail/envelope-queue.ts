@@ -1,8 +1,6 @@
-// The *envelopes* (encrypted messages) of one mailbox. This file runs the mailbox machine
-// (protocol/mail/mailbox/machine.ts) for relay-mailbox.ts: it sends envelopes to the owner's
-// socket, sets the alarm, and reports the metrics.
-//
-// A *put* is a request to store one envelope. It is paid for before it gets here (paid-puts.ts).
+// The envelopes of one mailbox, and their rows in SQLite. This file runs the mailbox machine
+// (protocol/mail/mailbox/machine.ts) for relay-mailbox.ts, which has verified and charged each put.
+// It also sends envelopes to the owner's socket, sets the alarm, and reports the metrics.
 
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
@@ -16,11 +14,14 @@ import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import type {
   Amount,
   Confirmation,
+  EnvelopeEntry,
+  EnvelopeStore,
   MailboxEffect,
   MailboxInput,
   Page,
   Put,
   Refused,
+  StoredEnvelope,
   Window,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
@@ -28,7 +29,6 @@ import type { Alarm } from '../core/alarm.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
-import { SqliteEnvelopeStore } from './sqlite-envelope-store.ts'
 import type { MailboxTables } from './tables.ts'
 
 /** The attachment of the owner's socket. */
@@ -305,4 +305,119 @@ function findStoreError(answers: readonly Answer[]): unknown {
 function randomIncarnation(): number {
   const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2))
   return (high * 2 ** 32 + low) % SEQ_LIMIT
+}
+
+/**
+ * Stores the machine's envelopes, and remembers which row holds each. This in-memory index is
+ * updated only after a write has succeeded. The row with the highest `revision` also has the
+ * mailbox's event counts (tables.ts).
+ *
+ * `tables.write()` creates the tables if necessary, whereas `tables.read()` is undefined until they
+ * exist. So requests to a mailbox that was never opened store nothing.
+ */
+export class SqliteEnvelopeStore implements EnvelopeStore {
+  readonly #tables: MailboxTables
+  /** Row ids, by the `seq` of their envelope. */
+  readonly #rowIds = new Map<number, number>()
+  #emptyRows: number[] = []
+  #lastRowId = 0
+  /** The row with the current event counts. */
+  #countsRow = { rowId: 0, revision: 0 }
+
+  constructor(tables: MailboxTables) {
+    this.#tables = tables
+  }
+
+  /**
+   * Builds the index of rows, and returns the metadata of all envelopes, oldest first. Call this
+   * before any other method.
+   */
+  load(): Iterable<EnvelopeEntry> {
+    const entries: EnvelopeEntry[] = []
+    this.#rowIds.clear()
+    this.#emptyRows = []
+    this.#lastRowId = 0
+    this.#countsRow = { rowId: 0, revision: 0 }
+
+    for (const row of this.#tables.read()?.listRows.all() ?? []) {
+      const { rowId, revision, id } = row
+      this.#lastRowId = Math.max(this.#lastRowId, rowId)
+
+      if (revision > this.#countsRow.revision) {
+        this.#countsRow = { rowId, revision }
+      }
+
+      const isEmptyRow = row.metadata === ''
+      if (isEmptyRow) {
+        this.#emptyRows.push(rowId)
+      } else {
+        const entry: EnvelopeEntry = { ...JSON.parse(row.metadata), id }
+        this.#rowIds.set(entry.seq, rowId)
+        entries.push(entry)
+      }
+    }
+
+    return entries.sort((a, b) => a.seq - b.seq)
+  }
+
+  insert({ id, envelope, ...metadata }: StoredEnvelope): void {
+    if (this.#rowIds.has(metadata.seq)) {
+      throw new Error('an envelope with this seq is already stored')
+    }
+
+    const rowId = this.#emptyRows[0] ?? this.#lastRowId + 1
+    this.#tables
+      .write()
+      .putEnvelope.run({ rowId, id, metadata: JSON.stringify(metadata), envelope })
+    this.#lastRowId = Math.max(this.#lastRowId, rowId)
+    this.#emptyRows.shift()
+    this.#rowIds.set(metadata.seq, rowId)
+  }
+
+  remove(entries: readonly EnvelopeEntry[], eventCounts: Metrics): void {
+    // The first row is emptied instead of deleted, so that the same write can store the counts.
+    const [rowToEmpty, ...rowsToDelete] = new Set(
+      entries.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []),
+    )
+    if (rowToEmpty === undefined) {
+      return
+    }
+
+    const countsRow = { rowId: rowToEmpty, revision: this.#countsRow.revision + 1 }
+    const { emptyRow, deleteRow } = this.#tables.write()
+    const write = () => {
+      emptyRow.run({ ...countsRow, eventCounts: JSON.stringify(eventCounts) })
+      for (const rowId of rowsToDelete) {
+        deleteRow.run({ rowId })
+      }
+    }
+
+    // A single statement needs no transaction, and the transaction's savepoint would double the
+    // statement's cost.
+    if (rowsToDelete.length === 0) {
+      write()
+    } else {
+      this.#tables.transaction(write)
+    }
+
+    this.#countsRow = countsRow
+    this.#emptyRows.push(rowToEmpty)
+
+    for (const { seq } of entries) {
+      this.#rowIds.delete(seq)
+    }
+  }
+
+  /** Returns the event counts that the last `remove` has saved. */
+  counts(): Metrics | undefined {
+    const row = this.#tables.read()?.getEventCounts.get(this.#countsRow)
+    return row && JSON.parse(row.eventCounts)
+  }
+
+  envelope({ seq }: EnvelopeEntry): Uint8Array | undefined {
+    const rowId = this.#rowIds.get(seq)
+    return rowId === undefined
+      ? undefined
+      : this.#tables.read()?.getEnvelope.get({ rowId })?.envelope
+  }
 }

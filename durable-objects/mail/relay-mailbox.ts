@@ -1,55 +1,65 @@
-// The Durable Object of one mailbox. It stores *envelopes* (encrypted messages) until its *owner*,
-// one device of an identity, acknowledges them over a WebSocket. It also hands out the owner's
-// *prekeys*, the public keys with which a sender starts an encrypted session.
-//
-// This class wires up the parts in this folder, creates and deletes the mailbox, and offers the
-// methods that the Worker calls by RPC. A call's `payer` is the address or user whose storage
-// budget it is charged to.
+// The Durable Object of one mailbox, with the methods that the Worker calls by RPC. It checks that
+// a caller may write, charges the payer's budget, and has the parts in this folder store the data.
 //
 // Cloudflare's output gate holds back responses until earlier writes are durable, so an envelope is
 // on disk by the time that its sender is told so.
 
-import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
+import type { KeyRing } from '../../protocol/core/admission/keys.ts'
+import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer, isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/server/limits.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { NEW_MAILBOX_COST, ownerCost } from '../../protocol/mail/cost.ts'
-import { readHead } from '../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  envelopeCost,
+  NEW_DEVICE_COST,
+  NEW_MAILBOX_COST,
+  ownerCost,
+  publicationCost,
+} from '../../protocol/mail/cost.ts'
+import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
+import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import type {
   DeviceRemoval,
   DeviceRequest,
   Enrolment,
 } from '../../protocol/mail/mailbox/device-roster.ts'
-import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_ACCESS_KEYS_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { type MailboxName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { AccessRules, PrekeyDraw } from '../../protocol/mail/mailbox/owner-store.ts'
 import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
-import type { BatchOutcome, Page, PutContext } from '../../protocol/mail/mailbox/types.ts'
+import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
+import type { BatchOutcome, Page, Put, PutContext } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
+import {
+  isMailRefusal,
+  type MailRefusal,
+  type PutRequest,
+  tryDecodePutRequest,
+  trySplitPutBatch,
+} from '../../protocol/mail/put-request.ts'
 import { ANNOUNCEMENTS_HEADER, HELLO_HEADER, tryDecodeHello } from '../../protocol/mail/upgrade.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
 import { logFailure } from '../core/log-failure.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
+import { subtle } from '../core/native-suite.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
 import { SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { BAD_REQUEST, BUSY, type Upgrade } from '../core/upgrade.ts'
-import { BatchReceiver } from './batch-receiver.ts'
 import { DeviceRegistry } from './device-registry.ts'
-import { EnvelopeQueue, type OwnerState } from './envelope-queue.ts'
+import { EnvelopeQueue, type OwnerState, type StoringResult } from './envelope-queue.ts'
 import { MailboxExpiry, type MailboxNamespace } from './mailbox-expiry.ts'
 import { OwnerSocket } from './owner-socket.ts'
-import { OwnerUploads } from './owner-uploads.ts'
-import { payAndEnrol } from './paid-enrolment.ts'
-import { PaidPuts } from './paid-puts.ts'
-import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
 import { SqliteOwnerStore } from './sqlite-owner-store.ts'
 import { mailboxTables } from './tables.ts'
@@ -63,6 +73,8 @@ const STORAGE_KEYS = {
   isReplaced: 'isReplaced',
   /** The enrolment time of the last device for which the mailbox was cleared. */
   clearedFor: 'clearedFor',
+  /** New prekeys replace old ones, so their space is charged only once. This is the total. */
+  paidPrekeyBytes: 'paidPrekeyBytes',
 }
 
 /** Increment this when the format of `OwnerState` changes. */
@@ -70,6 +82,22 @@ const ATTACHMENT_VERSION = 1
 
 /** How often an erasure checks whether the puts that it is waiting for have ended. */
 const PUTS_POLL_MS = 20
+
+/**
+ * Maximum number of batches being verified at once. Their envelopes can take 64 MiB, half of an
+ * isolate's memory. Further batches are refused as `rate-limited`.
+ */
+const BATCHES_IN_FLIGHT_MAX = 256
+const BUSY_RETRY_MS = 250
+
+/**
+ * The cache of HMAC keys is large enough for the owner's access keys and four challenge keys:
+ * today's and yesterday's, for the current and the previous secret.
+ */
+const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
+
+/** The cost of updating a device's entry, the access rules or the list of unreadable envelopes. */
+const ONE_ROW_COST = ownerCost(1)
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
@@ -85,18 +113,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Holds the owner's prekeys, and its rules for who may write to the mailbox. */
   readonly #ownerStore = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
   readonly #prekeys = new PrekeyDispenser(this.#ownerStore)
-  readonly #ownerUploads = new OwnerUploads(
-    this.#ownerStore,
-    this.#prekeys,
-    this.ctx.storage.kv,
-    this.#budget,
-  )
   readonly #ownerSocket: OwnerSocket
   readonly #reporter: MetricsReporter
   readonly #expiry: MailboxExpiry
   readonly #envelopes: EnvelopeQueue
-  /** Checks that a sender may write here, and then has its envelopes paid for and stored. */
-  readonly #batchReceiver: BatchReceiver
+  readonly #hash = nativeHash(subtle, cachedHmacKeys(subtle, CACHED_KEYS_MAX))
+  #keyRing: KeyRing | undefined
+  #batchesInFlight = 0
   #creationPayment: Promise<void> | undefined
   #isErasing = false
 
@@ -135,23 +158,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       reporter: this.#reporter,
       sendToOwner: (frames) => this.#ownerSocket.send(frames),
     })
-    const paidPuts = new PaidPuts({
-      queue: this.#envelopes,
-      budget: this.#budget,
-      pusher: this.#pusher,
-      reporter: this.#reporter,
-      isOwnerOffline: () => this.isOwnerOffline(),
-    })
-
-    const policy = {
-      acceptsMail: () => this.acceptsMail(),
-      accessRules: () => this.#ownerStore.access(),
-    }
-
-    // The health check's object has no owner and gets no mail, so an id of zeros will do.
-    const ownerId = name?.ownerId ?? new Uint8Array(SIZES.hash)
-    const proofs = new ProofVerifier(env, ownerId)
-    this.#batchReceiver = new BatchReceiver(policy, proofs, paidPuts)
   }
 
   // ---- creating and deleting the mailbox --------------------------------------------------------
@@ -190,7 +196,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    const hasActivity = this.#ownerSocket.isOpen || this.#batchReceiver.isBusy
+    const hasActivity = this.#ownerSocket.isOpen || this.#batchesInFlight > 0
     await this.#expiry.eraseIfAbandoned({ hasActivity }, () => {
       this.#envelopes.unload()
 
@@ -203,7 +209,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   async erase(): Promise<void> {
     // A put that is under way would store its envelopes afterwards, so we let those end first.
     this.#isErasing = true
-    while (this.#batchReceiver.isBusy) {
+    while (this.#batchesInFlight > 0) {
       await scheduler.wait(PUTS_POLL_MS)
     }
 
@@ -317,8 +323,124 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.ctx.storage.kv.get(STORAGE_KEYS.isReplaced) === undefined
   }
 
-  put(batch: Uint8Array, context: PutContext, payer: Payer): Promise<BatchOutcome> {
-    return this.#batchReceiver.put(batch, context, payer)
+  /**
+   * Stores a batch of envelopes in order. Each one is verified, limited and charged to the `payer`
+   * exactly as if it had arrived alone.
+   *
+   * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it,
+   * and after one with a proof of work, which is costly to verify. The sender then sends the rest
+   * again, so only a refusal of the first envelope has to be reported.
+   */
+  async put(batch: Uint8Array, context: PutContext, payer: Payer): Promise<BatchOutcome> {
+    const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
+    if (requests[0] === undefined) {
+      return refused('malformed')
+    }
+
+    if (!this.acceptsMail()) {
+      return refused('no-such-mailbox')
+    }
+
+    if (this.#batchesInFlight >= BATCHES_IN_FLIGHT_MAX) {
+      return refused('rate-limited', BUSY_RETRY_MS)
+    }
+
+    this.#batchesInFlight++
+
+    try {
+      const { puts, refusal } = await this.#verifyProofs(requests, context)
+
+      if (refusal !== undefined) {
+        this.#envelopes.countRefusal(refusal)
+        this.#reporter.scheduleReport(payer)
+
+        if (puts.length === 0) {
+          return refused(refusal)
+        }
+      }
+
+      // The application's server has no access key, but gets the limits of a sender with one.
+      const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
+      return await this.#payAndStore(context.isBackend ? puts.map(asContact) : puts, payer)
+    } finally {
+      this.#batchesInFlight--
+    }
+  }
+
+  /**
+   * Verifies a batch in order, and returns the puts that have passed. It stops at a request that
+   * could not be decoded, at the first refusal, and after the first proof of work.
+   */
+  async #verifyProofs(
+    requests: readonly (PutRequest | undefined)[],
+    { audience, addressHash }: PutContext,
+  ): Promise<{ readonly puts: readonly Put[]; readonly refusal?: MailRefusal }> {
+    const hash = this.#hash
+    const rules = this.#ownerStore.access()
+    this.#keyRing ??= await keyRing(hash, this.env)
+
+    // The health check's object has no owner and gets no mail, so an id of zeros will do.
+    const mailbox = this.#name?.ownerId ?? new Uint8Array(SIZES.hash)
+    const context = { hash, ring: this.#keyRing, mailbox, audience }
+    const puts: Put[] = []
+
+    for (const request of requests) {
+      if (request === undefined) {
+        break
+      }
+
+      const result = await verifyProof(context, request, rules, Date.now())
+      if (isMailRefusal(result)) {
+        return { puts, refusal: result }
+      }
+
+      const { id, sender } = result
+      const { priority, ttlS, envelope } = request
+      const isStranger = sender === 'stranger'
+
+      // Strangers are also limited per network address, for which `source` stands.
+      const source = isStranger ? await senderSource(hash, mailbox, addressHash) : undefined
+      puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
+
+      // One request must not make us verify many proofs of work.
+      if (isStranger) {
+        break
+      }
+    }
+
+    return { puts }
+  }
+
+  /**
+   * Charges the budget for as many puts as it covers, stores them, and refunds those that stored
+   * nothing new. The price includes the push notification that a put may cause.
+   */
+  async #payAndStore(puts: readonly Put[], payer: Payer): Promise<BatchOutcome> {
+    const pushRows = this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
+    const costOf = (put: Put) =>
+      envelopeCost(put.envelope.length, put.ttlMs, notifiesOwner(put) ? pushRows : 0)
+    const paidCount = await this.#budget.payInOrder(payer, puts.map(costOf))
+    const paidPuts = puts.slice(0, paidCount)
+
+    const result = this.#envelopes.storeUntilRefused(paidPuts)
+    const { newPuts } = result
+
+    // A put has stored nothing if it was a duplicate, was refused, or came after a refusal.
+    const wastedPuts = paidPuts.filter((put) => !newPuts.includes(put))
+    for (const put of wastedPuts) {
+      this.#budget.refund(payer, costOf(put))
+    }
+
+    // Wasted puts change the metrics too. They were refunded, so their report is not prepaid.
+    if (wastedPuts.length > 0) {
+      this.#reporter.scheduleReport(payer)
+    }
+
+    if (newPuts.some(notifiesOwner) && this.isOwnerOffline()) {
+      this.#pusher.notify()
+    }
+
+    return toBatchOutcome(result)
   }
 
   /** Hands a sender the prekeys for a new session, and warns the owner if few are left. */
@@ -352,16 +474,43 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#envelopes.delete(ids)
   }
 
-  /** Stores prekeys. Resolves to the number of one-time prekeys that the mailbox now has. */
+  /**
+   * Stores prekeys, whose signature the Worker has verified. Resolves to the number of one-time
+   * prekeys that the mailbox now has. Uploading the same ones again is free, so that an owner can
+   * still connect and read its mail when its budget is used up.
+   */
   async publish(publication: Uint8Array, payer: Payer): Promise<number> {
     await this.#createOrKeepAlive(payer)
-    await this.#ownerUploads.publish(publication, payer)
+
+    const parts = splitPublication(publication)
+    if (parts === undefined) {
+      throw new TypeError('the publication of prekeys is malformed')
+    }
+
+    if (!this.#prekeys.isNewest(parts)) {
+      const { kv } = this.ctx.storage
+      const paidBytes = kv.get<number>(STORAGE_KEYS.paidPrekeyBytes) ?? 0
+      const cost = publicationCost(publication.length, paidBytes)
+      await this.#budget.pay(payer, cost)
+
+      // Without an account, nothing has been charged.
+      if (isAccount(payer) && cost.bytes > 0) {
+        kv.put(STORAGE_KEYS.paidPrekeyBytes, paidBytes + cost.bytes)
+      }
+
+      this.#prekeys.publish(parts)
+    }
+
     return this.#ownerStore.oneTimeLeft
   }
 
   async setAccess(rules: AccessRules, payer: Payer): Promise<void> {
     await this.#createOrKeepAlive(payer)
-    await this.#ownerUploads.setAccess(rules, payer)
+
+    if (!areSameRules(rules, this.#ownerStore.access())) {
+      await this.#budget.pay(payer, ONE_ROW_COST)
+      this.#ownerStore.setAccess(rules)
+    }
   }
 
   /** Stores the owner's Web Push subscription, or deletes it. */
@@ -427,10 +576,36 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#deviceRegistry.listing
   }
 
-  addDevice(request: DeviceRequest, payer: Payer): Promise<Enrolment> {
-    const ensureMailboxExists = () => this.#createOrKeepAlive(payer)
-    const parts = { registry: this.#deviceRegistry, budget: this.#budget, ensureMailboxExists }
-    return payAndEnrol(parts, request, payer)
+  /** Enrols a device, or updates when it was last seen. Rejects if a new one cannot be paid for. */
+  async addDevice(request: DeviceRequest, payer: Payer): Promise<Enrolment> {
+    const registry = this.#deviceRegistry
+
+    // We work out the result first, without writing, so that a refusal creates and costs nothing.
+    const preview = registry.preview(request)
+    if (preview.kind === 'refused') {
+      return preview
+    }
+
+    await this.#createOrKeepAlive(payer)
+
+    // The price of the mailbox includes its first device, which saves a first login one call.
+    if (registry.roster.devices.length === 0) {
+      return registry.enrol(request)
+    }
+
+    if (preview.kind !== 'known') {
+      await this.#budget.pay(payer, NEW_DEVICE_COST)
+      return registry.enrol(request)
+    }
+
+    const storedDevice = registry.roster.devices[preview.slot]
+    const hasNewLogin = storedDevice?.loggedInAtMs !== request.loggedInAtMs
+    const isUpdatePaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ONE_ROW_COST))
+
+    // Removing a device ends the login that its entry records, so the entry must have the current
+    // login even if the payer cannot afford the update. A known device must always be able to read
+    // its mail, so if the budget is used up, we only skip the update of its last-seen time.
+    return isUpdatePaid || hasNewLogin ? registry.enrol(request) : preview
   }
 
   /** Returns the slot that the device had, if any. */
@@ -445,7 +620,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Records envelopes that a device could not decrypt, so that senders start new sessions. */
   async noteUnreadable(ids: readonly string[], payer: Payer): Promise<void> {
-    if (this.#exists && (await this.#budget.tryToPay(payer, ownerCost(1)))) {
+    if (this.#exists && (await this.#budget.tryToPay(payer, ONE_ROW_COST))) {
       this.#deviceRegistry.addUnreadable(ids)
     }
   }
@@ -468,4 +643,26 @@ function readAnnouncements(upgrade: Upgrade): Uint8Array[] {
   const encodedFrames = header.split(',').filter((text) => text !== '')
 
   return encodedFrames.map((text) => fromBase64url(text)).filter((frame) => frame !== undefined)
+}
+
+function toBatchOutcome({ stored, refusal, storeError }: StoringResult): BatchOutcome {
+  // After a partial success, the sender learns of the refusal when it repeats the rest.
+  if (refusal === undefined || stored.length > 0) {
+    return { ok: true, stored }
+  }
+
+  // The Worker turns an exhausted Cloudflare quota into an error that says so.
+  if (findQuotaProblem(storeError) !== undefined) {
+    throw storeError
+  }
+
+  return refusal
+}
+
+/** Messages of low priority, such as receipts, cause no push notification. */
+const notifiesOwner = ({ priority }: Put) => priority !== 'low'
+
+function areSameRules(one: AccessRules, other: AccessRules): boolean {
+  // `join` lists every byte of every key, and all keys have the same length.
+  return one.strangers === other.strangers && one.keys.join() === other.keys.join()
 }

@@ -1,5 +1,5 @@
 // Decides the route and the outcome of each call of `send()` in one tab. Its host is
-// client/mail/send-calls.ts.
+// client/mail/sending/send-calls.ts.
 //
 // A message goes to the outbox, and from there to the recipient's mailboxes, even if the recipient
 // is online. It takes a link only if it cannot be mailed: it is meant for a single tab or is too
@@ -13,7 +13,9 @@ import type { Machine } from '../core/base/machine-interface.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { MAIL_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Failure, ReceiptState } from './outbox/types.ts'
-import type { Path } from './path.ts'
+
+/** A message takes a link, which is direct or relayed by the edge, or it goes to a mailbox. */
+type Path = 'direct' | 'relay' | 'mailbox'
 
 /** What routing needs to know about a message. */
 export interface MessageSummary {
@@ -38,7 +40,7 @@ export interface ChannelReceipt {
   readonly order?: number
 }
 
-/** What the tab knows about peers at this moment. An *endpoint* is one tab of a peer. */
+/** What the tab knows about peers at this moment. */
 export interface PeerView<Endpoint> {
   /** Returns the recipient's endpoint, if this tab has a link to one. */
   findEndpoint(message: MessageSummary): Endpoint | undefined

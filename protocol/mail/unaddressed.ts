@@ -8,7 +8,7 @@
 import type { Machine, ToWallClock } from '../core/base/machine-interface.ts'
 import { SECOND_MS } from '../core/base/units.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import type { Failure } from './outbox/types.ts'
+import { type Failure, OUTBOX_FULL } from './outbox/types.ts'
 
 const RETRY_MIN_MS = SECOND_MS
 const RETRY_MAX_MS = 60 * SECOND_MS
@@ -43,7 +43,6 @@ export type UnaddressedInput<Message> =
     }
   /** Looks up all users now, and starts the backoff again. */
   | { readonly kind: 'retry' }
-  | { readonly kind: 'close' }
   | { readonly kind: 'wake' }
 
 export type UnaddressedEffect<Message> =
@@ -58,8 +57,6 @@ export type UnaddressedEffect<Message> =
       readonly message: Ordered<Message>
       readonly failure: Failure
     }
-  /** There is no room for the message. */
-  | { readonly kind: 'full'; readonly message: Ordered<Message> }
 
 export interface UnaddressedOptions<Message> {
   readonly stored: readonly Ordered<Message>[]
@@ -81,7 +78,6 @@ export class UnaddressedMachine<Message extends WaitingMessage>
   #lastOrder = 0
   /** When all users are looked up again. It is set for as long as any message waits. */
   #retry: { readonly atMs: number; readonly nextDelayMs: number } | undefined
-  #isClosed = false
 
   constructor({ stored, ...options }: UnaddressedOptions<Message>) {
     this.#options = options
@@ -128,11 +124,6 @@ export class UnaddressedMachine<Message extends WaitingMessage>
       case 'retry':
         return this.#lookUpAll(RETRY_MIN_MS, nowMs)
 
-      case 'close':
-        this.#isClosed = true
-        this.#retry = undefined
-        return
-
       case 'wake':
         if (this.#retry !== undefined && this.#retry.atMs <= nowMs) {
           this.#lookUpAll(this.#retry.nextDelayMs, nowMs)
@@ -152,7 +143,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     const isFull =
       this.#messages.size >= messagesMax || this.#bytes + message.data.length > bytesMax
     if (isFull) {
-      this.#effects.push({ kind: 'full', message })
+      this.#effects.push({ kind: 'failed', message, failure: OUTBOX_FULL })
       return
     }
 
@@ -219,10 +210,6 @@ export class UnaddressedMachine<Message extends WaitingMessage>
   // ---- looking up users -------------------------------------------------------------------------
 
   #lookUpAll(retryDelayMs: number, nowMs: number): void {
-    if (this.#isClosed) {
-      return
-    }
-
     this.#dropExpired(this.#messages.values(), nowMs)
 
     for (const userId of this.#byUser.keys()) {
@@ -233,24 +220,20 @@ export class UnaddressedMachine<Message extends WaitingMessage>
   }
 
   #lookUp(userId: string): void {
-    if (!this.#isClosed && !this.#lookingUp.has(userId)) {
+    if (!this.#lookingUp.has(userId)) {
       this.#lookingUp.add(userId)
       this.#effects.push({ kind: 'lookUp', userId })
     }
   }
 
   #retryAfter(delayMs: number, nowMs: number): void {
-    if (!this.#isClosed && this.#messages.size > 0) {
+    if (this.#messages.size > 0) {
       this.#retry = { atMs: nowMs + delayMs, nextDelayMs: Math.min(2 * delayMs, RETRY_MAX_MS) }
     }
   }
 
   #releaseMessages(userId: string, user: FoundUser, nowMs: number): void {
     this.#lookingUp.delete(userId)
-    if (this.#isClosed) {
-      return
-    }
-
     this.#dropExpired(this.#byUser.get(userId) ?? [], nowMs)
 
     for (const message of this.#removeAllFor(userId)) {
@@ -260,7 +243,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
 
   #handleLookupFailure(userId: string, failure: Failure | undefined): void {
     this.#lookingUp.delete(userId)
-    if (this.#isClosed || failure === undefined) {
+    if (failure === undefined) {
       return
     }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openPrivateDocument } from '../../client/documents/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
-import { PrekeyPublisher } from '../../client/mail/prekeys.ts'
+import { PrekeyPublisher } from '../../client/mail/keys/prekeys.ts'
 import {
   type Backend,
   createBackend,

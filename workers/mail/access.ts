@@ -16,7 +16,7 @@ import { hash } from '../core/admission-context.ts'
 import type { EdgeContext, PeerRule, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { getFirstMailbox, getOwner } from './find-mailbox.ts'
+import { getFirstMailbox, getOwner } from './mailbox-objects.ts'
 
 export const mailboxQuery = {
   network: s.networkName,

@@ -20,8 +20,8 @@ import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
-import { getFirstMailbox, getMailboxInSlot, getOwner } from './find-mailbox.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+import type { MailboxStub } from './mailbox-objects.ts'
+import { getFirstMailbox, getMailboxInSlot, getOwner } from './mailbox-objects.ts'
 
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })

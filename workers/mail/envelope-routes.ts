@@ -16,14 +16,14 @@ import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
+import type { MailboxStub } from './mailbox-objects.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
   refuseUnknownDevice,
-} from './find-mailbox.ts'
-import { tagListing } from './list-version.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+  tagListing,
+} from './mailbox-objects.ts'
 
 const StoredEnvelope = s.object(
   {

@@ -8,7 +8,7 @@ import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'
 import { pushRoutes } from './push-routes.ts'
 
-export type { MailboxStub } from './mailbox-stub.ts'
+export type { MailboxStub } from './mailbox-objects.ts'
 
 const routes = Object.entries({ ...mailboxRoutes, ...envelopeRoutes, ...pushRoutes })
 

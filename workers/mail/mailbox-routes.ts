@@ -18,8 +18,7 @@ import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { mailboxQuery, OWNER, SENDER } from './access.ts'
 import { registerDevice } from './devices.ts'
-import { findDeviceMailbox, getFirstMailbox, getOwner } from './find-mailbox.ts'
-import { tagListing } from './list-version.ts'
+import { findDeviceMailbox, getFirstMailbox, getOwner, tagListing } from './mailbox-objects.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
 
 const DeviceList = s.object(

@@ -33,8 +33,8 @@ import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './find-mailbox.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+import type { MailboxStub } from './mailbox-objects.ts'
+import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './mailbox-objects.ts'
 
 const DrawnPrekeys = s.object(
   {

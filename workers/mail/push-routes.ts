@@ -11,7 +11,7 @@ import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { mailboxQuery, OWNER } from './access.ts'
-import { findDeviceMailbox, refuseUnknownDevice } from './find-mailbox.ts'
+import { findDeviceMailbox, refuseUnknownDevice } from './mailbox-objects.ts'
 
 const ENDPOINT_LENGTH_MAX = 2_048
 

@@ -1,20 +1,143 @@
 // A lock for work that any tab may do, and that a tab which the browser has frozen must not block.
 //
-// Work on a slow link can take any time, so a waiting tab asks the holder whether it still runs,
-// and steals the lock only if there is no answer. The holder needs no timer for that, which a
-// browser would throttle in the background.
+// The machine in protocol/core/identity/tab-lock.ts makes the decisions. This file connects it to
+// the storage's lock, to the other tabs or processes, and to the page's lifecycle events.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted } from '../../../protocol/core/base/promises.ts'
+import {
+  type TabLockEffect,
+  type TabLockInput,
+  TabLockMachine,
+} from '../../../protocol/core/identity/tab-lock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
 import { openTabChannel } from '../base/platform.ts'
-import { setProgressDeadline } from '../base/within.ts'
 import type { FeatureHost } from '../host/feature-host.ts'
+import type { ProcessSignal } from './storage.ts'
 
-/** How often a waiting tab asks the holder, and so how long the holder has to answer. */
-const ASK_EVERY_MS = 15_000
+export interface TabLockListener {
+  /** This tab holds the lock until `term` aborts. A rejection counts as a failure of the lock. */
+  onAcquired(term: AbortSignal): void | Promise<void>
+  /** Another tab has shown that it holds the lock. */
+  onHeldElsewhere?(): void
+  /** The lock could not be taken. It is requested again after a pause. */
+  onFailure(problem: unknown): void
+}
+
+/** Requests the lock, and does so again whenever this tab loses it, until `close` is called. */
+export class TabLock {
+  readonly #host: FeatureHost
+  readonly #name: string
+  readonly #listener: TabLockListener
+  readonly #runner = new MachineRunner<TabLockInput, TabLockEffect>(
+    new TabLockMachine(),
+    (effect) => this.#perform(effect),
+  )
+  readonly #signals: Readonly<Record<'ping' | 'pong', ProcessSignal>>
+  readonly #closing = new AbortController()
+  /** Aborting this releases the lock, or withdraws the pending request for it. */
+  #term: AbortController | undefined
+
+  constructor(host: FeatureHost, name: string, listener: TabLockListener) {
+    this.#host = host
+    this.#name = name
+    this.#listener = listener
+    this.#signals = {
+      ping: openSignal(host, `${name} ping`, () => this.#runner.dispatch({ kind: 'ping' })),
+      pong: openSignal(host, `${name} pong`, () => {
+        this.#runner.dispatch({ kind: 'pong' })
+        listener.onHeldElsewhere?.()
+      }),
+    }
+
+    this.#watchLifecycle()
+    this.#runner.dispatch({ kind: 'start' })
+  }
+
+  /** Ends the term, if it is still running, because it turns out that the lock has been stolen. */
+  markLost(term: AbortSignal): void {
+    if (!term.aborted) {
+      this.#runner.dispatch({ kind: 'lost' })
+    }
+  }
+
+  /** Releases the lock after a failure, and requests it again after a pause. */
+  retryLater(): void {
+    this.#runner.dispatch({ kind: 'failed' })
+  }
+
+  close(): void {
+    this.#closing.abort()
+    this.#runner.dispatch({ kind: 'close' })
+    this.#signals.ping.close()
+    this.#signals.pong.close()
+  }
+
+  #perform(effect: TabLockEffect): void {
+    switch (effect.kind) {
+      case 'request':
+        this.#term = new AbortController()
+        void this.#acquire(this.#term.signal, effect.steal)
+        return
+
+      case 'release':
+        return this.#term?.abort()
+
+      case 'ping':
+      case 'pong':
+        try {
+          this.#signals[effect.kind].send()
+        } catch (problem) {
+          this.#host.report.failure('reaching other tabs')(problem)
+        }
+    }
+  }
+
+  async #acquire(term: AbortSignal, steal: boolean): Promise<void> {
+    try {
+      const onLost = () => this.markLost(term)
+      const release = await this.#host.storage.lock(this.#name, { signal: term, steal, onLost })
+      if (term.aborted) {
+        return release()
+      }
+
+      term.addEventListener('abort', release)
+      this.#runner.dispatch({ kind: 'acquired' })
+      await this.#listener.onAcquired(term)
+    } catch (problem) {
+      // If the term is over, we have withdrawn the request ourselves.
+      if (!term.aborted) {
+        this.retryLater()
+        this.#listener.onFailure(problem)
+      }
+    }
+  }
+
+  #watchLifecycle(): void {
+    const suspend = () => this.#runner.dispatch({ kind: 'suspend' })
+    const resume = () => this.#runner.dispatch({ kind: 'start' })
+
+    // A page that is being unloaded rather than cached keeps the lock, so that its final commits
+    // succeed.
+    const onPageHide = ({ persisted }: PageTransitionEvent) => {
+      if (persisted) {
+        suspend()
+      }
+    }
+
+    if (typeof document !== 'undefined') {
+      const untilClosed = { signal: this.#closing.signal }
+      document.addEventListener('freeze', suspend, untilClosed)
+      document.addEventListener('resume', resume, untilClosed)
+      globalThis.addEventListener?.('pagehide', onPageHide, untilClosed)
+      globalThis.addEventListener?.('pageshow', resume, untilClosed)
+    }
+  }
+}
 
 /**
- * Runs `work` under a lock that all tabs share. The signal that it gets aborts with `signal`, and
- * when another tab takes the work over.
+ * Runs `work` once, under a lock that all tabs share. The signal that it gets aborts with `signal`,
+ * and when this tab loses the lock.
  */
 export async function withTabLock<Result>(
   host: FeatureHost,
@@ -22,79 +145,49 @@ export async function withTabLock<Result>(
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
-  const lost = new AbortController()
-  const unlock = await takeOrStealLock(host, name, signal, () =>
-    lost.abort(new WaypostError('aborted', 'another tab has taken this work over')),
-  )
+  signal.throwIfAborted()
 
-  const channel = openLockChannel(host, name)
-  channel?.addEventListener('message', ({ data }) => {
-    if (data === 'question' && !lost.signal.aborted) {
-      channel.postMessage('answer')
-    }
+  const acquired = Promise.withResolvers<void>()
+  const lost = new AbortController()
+  const onLost = () => {
+    const problem = 'this tab was suspended, or another has taken this work over'
+    lost.abort(new WaypostError('aborted', problem))
+
+    // The work is over for this tab, so it must not queue for the lock again.
+    lock.close()
+  }
+
+  const finished = new AbortController()
+  const lock = new TabLock(host, name, {
+    onAcquired(term) {
+      term.addEventListener('abort', onLost, { signal: finished.signal })
+      acquired.resolve()
+    },
+    onFailure: acquired.reject,
   })
 
   try {
+    await orAborted(acquired.promise, signal)
     return await work(AbortSignal.any([signal, lost.signal]))
   } finally {
-    channel?.close()
-    unlock()
+    finished.abort()
+    lock.close()
   }
 }
 
-/** Resolves to the function that releases the lock. */
-async function takeOrStealLock(
-  host: FeatureHost,
-  name: string,
-  signal: AbortSignal,
-  onLost: () => void,
-): Promise<() => void> {
-  let unlock = await waitForLock(host, name, signal, onLost)
-
-  while (unlock === undefined) {
-    let hasAnswer = false
-    const channel = openLockChannel(host, name)
-    channel?.addEventListener('message', ({ data }) => {
-      hasAnswer ||= data === 'answer'
-    })
-    channel?.postMessage('question')
-
-    unlock = await waitForLock(host, name, signal, onLost).finally(() => channel?.close())
-    if (unlock === undefined && !hasAnswer) {
-      return host.storage.lock(name, { steal: true, onLost })
-    }
+/** A BroadcastChannel does not reach other processes, so Node uses the storage's signals. */
+function openSignal(host: FeatureHost, name: string, onSignal: () => void): ProcessSignal {
+  const { self, storage } = host
+  if (storage.processes !== undefined) {
+    return storage.processes.openSignal(`${self.network} ${name}`, onSignal)
   }
 
-  return unlock
-}
+  const channel = openTabChannel(`waypost lock ${self.network} ${self.id} ${name}`)
+  channel?.addEventListener('message', onSignal)
 
-/** Resolves to undefined if the lock is still held when it is time to ask. */
-async function waitForLock(
-  { storage }: FeatureHost,
-  name: string,
-  signal: AbortSignal,
-  onLost: () => void,
-): Promise<(() => void) | undefined> {
-  signal.throwIfAborted()
+  // Node also has such channels, and there they must not keep the process alive.
+  const nodeChannel = channel as { unref?(): void } | undefined
+  nodeChannel?.unref?.()
 
-  const waiting = new AbortController()
-  const deadline = { timeoutMs: ASK_EVERY_MS, signal }
-  const cancelDeadline = setProgressDeadline(deadline, () => waiting.abort())
-
-  try {
-    return await storage.lock(name, { signal: waiting.signal, onLost })
-  } catch (error) {
-    signal.throwIfAborted()
-    if (!waiting.signal.aborted) {
-      throw error
-    }
-
-    return undefined
-  } finally {
-    cancelDeadline()
-  }
-}
-
-function openLockChannel({ self }: FeatureHost, name: string): BroadcastChannel | undefined {
-  return openTabChannel(`waypost lock ${self.network} ${self.id} ${name}`)
+  return { send: () => channel?.postMessage(null), close: () => channel?.close() }
 }

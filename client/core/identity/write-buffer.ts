@@ -56,6 +56,11 @@ export class WriteBuffer {
     this.#commitSoon()
   }
 
+  /** Resolves once all changes so far are on disk, or never if we close first. */
+  committed(): Promise<void> {
+    return new Promise((resolve) => this.afterCommit(resolve))
+  }
+
   /** Makes one attempt to write the changes now. It never rejects, so read `failure` afterwards. */
   commit(): Promise<void> {
     return this.#commits.run(async () => {

@@ -9,9 +9,9 @@ import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import { lastNumber } from '../acknowledgement.ts'
 import { MAIL_ACK_DELAY_MS } from '../limits.ts'
 import { type HeldParts, missingPredecessors } from './held-parts.ts'
-import { sequenceKey } from './record-keys.ts'
 import type { SequenceTable } from './sequence-table.ts'
 import type { AckAttemptEnded, InboxEffect, InboxSequence } from './types.ts'
+import { sequenceKey } from './types.ts'
 
 const ACK_RETRY_MAX_MS = HOUR_MS
 

@@ -7,8 +7,8 @@ import type { PeerId } from '../../core/identity/peer-id.ts'
 import { lastNumber } from '../acknowledgement.ts'
 import type { MessageHeader, Predecessor } from '../envelope-content.ts'
 import { oldestOfHeaviestSender } from './capacity.ts'
-import { type MessagePosition, partKey, partKeyAt } from './record-keys.ts'
 import type { HeldPart, InboxMessage, InboxSequence } from './types.ts'
+import { type MessagePosition, partKey, partKeyAt } from './types.ts'
 
 /** Beyond either limit, the sender with the most loses its oldest, and is asked to repeat it. */
 export const HELD_PARTS_MAX = 1_000

@@ -19,9 +19,8 @@ import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
 import { Acknowledger, saveSequence } from './acknowledger.ts'
-import { inboxShare } from './capacity.ts'
+import { inboxShare, UnclaimedMessages } from './capacity.ts'
 import { type AssembledMessage, HeldParts, missingPredecessors } from './held-parts.ts'
-import { messageKey, partKey, sequenceKey } from './record-keys.ts'
 import { SequenceTable } from './sequence-table.ts'
 import type {
   Arrival,
@@ -32,7 +31,7 @@ import type {
   InboxSequence,
   StoredInbox,
 } from './types.ts'
-import { UnclaimedMessages } from './unclaimed-messages.ts'
+import { messageKey, partKey, sequenceKey } from './types.ts'
 
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64

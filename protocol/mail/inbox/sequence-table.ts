@@ -5,8 +5,8 @@
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
 import { oldestOfHeaviestSender } from './capacity.ts'
-import { sequenceKey } from './record-keys.ts'
 import type { Arrival, InboxSequence } from './types.ts'
+import { sequenceKey } from './types.ts'
 
 /** At this limit, a peer's new sequence replaces its least recently used one. */
 export const SEQUENCES_PER_PEER_MAX = 64

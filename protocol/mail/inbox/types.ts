@@ -1,7 +1,4 @@
 // The stored records, inputs and effects of the inbox machine.
-//
-// A *sequence* is the numbered messages from one sender at one priority. A large message travels in
-// several *parts*.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -117,4 +114,30 @@ export interface StoredInbox {
   readonly sequences: readonly InboxSequence[]
   readonly parts: readonly HeldPart[]
   readonly messages: readonly InboxMessage[]
+}
+
+// ---- keys ---------------------------------------------------------------------------------------
+// Each record's key, in memory and in storage, begins with the sender, so that one peer cannot
+// disturb the records of another.
+
+/** Identifies a message by its number in one of its sender's sequences of messages. */
+export interface MessagePosition {
+  readonly sequenceId: string
+  readonly number: number
+}
+
+export function sequenceKey(from: PeerId, sequenceId: string): string {
+  return `${from}.${sequenceId}`
+}
+
+export function messageKey(from: PeerId, { sequenceId, number }: MessagePosition): string {
+  return `${sequenceKey(from, sequenceId)}.${number}`
+}
+
+export function partKeyAt(from: PeerId, position: MessagePosition, index: number): string {
+  return `${messageKey(from, position)}/${index}`
+}
+
+export function partKey({ from, part }: HeldPart): string {
+  return partKeyAt(from, part.header, part.index)
 }

@@ -1,16 +1,11 @@
-// Before the outbox can mail a recipient, it must ask the edge for the list of the recipient's
-// devices. This class knows how current our copy of that list is, and when to fetch it again.
-//
-// If we suspect that the list is wrong, it is *stale*, and is fetched as soon as possible.
-// Otherwise it is refreshed at growing intervals.
-//
-// Our messages to the recipient are numbered. Names that end in `DateMs` are wall-clock times,
-// whereas `nowMs` and `AtMs` are monotonic.
+// Knows how current our copy of a recipient's device list is, and when to fetch it again. A stale
+// list is fetched as soon as possible. Otherwise it is refreshed at growing intervals.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import { MAIL_DEVICE_CACHE_MS, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
+import type { DeviceListRecord } from './types.ts'
 
 /** A recipient that has only just connected may have no mailbox yet, so we ask a few times. */
 const NEW_MAILBOX_POLLS_MAX = 6
@@ -18,16 +13,6 @@ const NEW_MAILBOX_POLL_MS = 1_000
 /** The pause before a refresh is this many times the age of the newest message, up to a maximum. */
 const REFRESH_PAUSE_FACTOR = 30
 const REFRESH_PAUSE_MAX_MS = 6 * HOUR_MS
-
-/** The part of the state that survives a restart. */
-export interface DeviceListRecord {
-  /** Undefined while the edge has listed no device. */
-  listVersion: string | undefined
-  /** When the edge last told us that our list is current. */
-  listedDateMs: number
-  /** The number of our newest message at that time. Later ones may need devices that we lack. */
-  listedThrough: number
-}
 
 interface FetchResult {
   /** The version of the list, or undefined if it is empty. */
@@ -46,8 +31,8 @@ interface NewestMessage {
 }
 
 export class DeviceListStatus {
-  readonly #record: DeviceListRecord
-  #isStale = false
+  readonly record: DeviceListRecord
+  isStale = false
   /** The request in flight, with the number of our newest message when it began. */
   #request: { readonly newestAtStart: number } | undefined
   #retryAtMs = 0
@@ -55,15 +40,7 @@ export class DeviceListStatus {
   #answersWithoutDevices = 0
 
   constructor({ listVersion, listedDateMs, listedThrough }: DeviceListRecord) {
-    this.#record = { listVersion, listedDateMs, listedThrough }
-  }
-
-  get record(): Readonly<DeviceListRecord> {
-    return this.#record
-  }
-
-  get isStale(): boolean {
-    return this.#isStale
+    this.record = { listVersion, listedDateMs, listedThrough }
   }
 
   /** True once we have asked so often in vain that the recipient must have no mailbox. */
@@ -72,19 +49,19 @@ export class DeviceListStatus {
   }
 
   markStale(): void {
-    this.#isStale = true
+    this.isStale = true
   }
 
   /** A message needs a list. If we have none and none is on its way, one must be fetched. */
   onMessageAdded(): void {
-    if (this.#record.listVersion === undefined && this.#request === undefined) {
+    if (this.record.listVersion === undefined && this.#request === undefined) {
       this.markStale()
     }
   }
 
   /** The edge stores mail only if it names the current version, so our list is still right. */
   onMailStored(newestAtStart: number, dateMs: number): void {
-    if (this.#record.listVersion !== undefined) {
+    if (this.record.listVersion !== undefined) {
       this.#markCurrent(newestAtStart, dateMs)
     }
   }
@@ -97,12 +74,12 @@ export class DeviceListStatus {
       return NEVER
     }
 
-    return this.#isStale ? this.#retryAtMs : Math.max(this.#retryAtMs, refreshAtMs)
+    return this.isStale ? this.#retryAtMs : Math.max(this.#retryAtMs, refreshAtMs)
   }
 
   /** Returns when a routine refresh is due. The older the newest message, the longer the pause. */
   refreshDateMs(newest: NewestMessage): number {
-    const { listedDateMs, listedThrough } = this.#record
+    const { listedDateMs, listedThrough } = this.record
 
     // There is no hurry if every message has arrived, and our list is newer than all of them.
     if (newest.isAcknowledged && listedThrough >= newest.number) {
@@ -133,12 +110,12 @@ export class DeviceListStatus {
     const newestAtStart = this.#request?.newestAtStart ?? 0
     this.#request = undefined
     this.#failedRequests = 0
-    this.#record.listVersion = result.version
+    this.record.listVersion = result.version
     this.#markCurrent(newestAtStart, dateMs)
 
     // An empty list can make messages fail, so the newer ones need an answer of their own.
     const hasNewerMessages = result.newestNumber > newestAtStart
-    this.#isStale = result.isEmpty && hasNewerMessages
+    this.isStale = result.isEmpty && hasNewerMessages
 
     if (result.hasUsableDevice) {
       this.#answersWithoutDevices = 0
@@ -164,7 +141,7 @@ export class DeviceListStatus {
   }
 
   #markCurrent(newestNumber: number, dateMs: number): void {
-    this.#record.listedThrough = Math.max(this.#record.listedThrough, newestNumber)
-    this.#record.listedDateMs = dateMs
+    this.record.listedThrough = Math.max(this.record.listedThrough, newestNumber)
+    this.record.listedDateMs = dateMs
   }
 }

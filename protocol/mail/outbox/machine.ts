@@ -1,14 +1,9 @@
 // The sender's half of the mail protocol. It keeps each message until the recipient's devices have
 // acknowledged it, and decides when to send it, and to which device.
 //
-// The numbered messages to one identity at one priority form a *sequence*, and most of the work is
-// done there (sequence.ts). This file passes each input to the sequences that it concerns, and
-// manages what they share: the size limits, and the limit on requests in flight.
-// The host (client/mail/outbox.ts) stores the plaintext, encrypts it and makes the requests.
-//
-// A message is `queued` at first, `sent` once it is in the recipient's mailboxes, and `delivered`
-// once a device has acknowledged it. Names that end in `DateMs` are wall-clock times, whereas
-// `nowMs` and `AtMs` are monotonic.
+// Most of the work is done in sequence.ts. This file passes each input to the sequences that it
+// concerns, and manages what they share: the size limits, and the limit on requests in flight. The
+// host (client/mail/sending/outbox.ts) stores the plaintext, encrypts it and makes the requests.
 //
 // Invariants
 // 1. Unless it is cancelled, each message is reported as `delivered`, `failed` or `expired`.
@@ -18,16 +13,19 @@
 // 4. A message that a mailbox has accepted never goes to another identity.
 // 5. A message that a device may have handled is never `failed`.
 
+import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { MIB, NEVER } from '../../core/base/units.ts'
+import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { AckFetchSchedule } from './ack-fetch-schedule.ts'
+import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
 import { storedBytes } from './pending-messages.ts'
 import { newSequenceRecord, OutboxSequence, type SequenceContext } from './sequence.ts'
 import {
-  type Failure,
   hasBeenDelivered,
   type NewMessage,
+  OUTBOX_BYTES_MAX,
+  OUTBOX_FULL,
+  OUTBOX_MESSAGES_MAX,
   type OutboxEffect,
   type OutboxInput,
   type OutboxMessage,
@@ -35,12 +33,6 @@ import {
   type SequenceRecord,
 } from './types.ts'
 
-/**
- * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
- * have been delivered to one device, and if there are none, `send()` fails with `queue-full`.
- */
-export const OUTBOX_MESSAGES_MAX = 50_000
-export const OUTBOX_BYTES_MAX = 256 * MIB
 /** Maximum number of requests in flight, which leaves some connections free for the page. */
 const OUTBOX_REQUESTS_MAX = 4
 /**
@@ -49,11 +41,6 @@ const OUTBOX_REQUESTS_MAX = 4
  */
 const NUMBERS_PER_MS = 1_000
 const SEQUENCE_ID_BYTES = 16
-
-export const OUTBOX_FULL: Failure = {
-  code: 'queue-full',
-  message: `the outbox is full (${OUTBOX_MESSAGES_MAX} messages, or ${OUTBOX_BYTES_MAX} bytes)`,
-}
 
 export interface StoredOutbox {
   readonly sequences: readonly SequenceRecord[]
@@ -97,7 +84,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     const sequences = this.#allSequences.sort(
       (one, other) => other.lastAddedDateMs - one.lastAddedDateMs,
     )
-    return sequences.flatMap(({ devices }) => devices.ackKeys.all.map(({ secret }) => secret))
+    return sequences.flatMap(({ devices }) => devices.ackKeys.map(({ secret }) => secret))
   }
 
   get wakeAtMs(): number | undefined {
@@ -324,4 +311,57 @@ function updateEach(
 ) {
   sequences.forEach(change)
   return sequences
+}
+
+/**
+ * A message may have been delivered while we were offline, with its acknowledgement still waiting
+ * in our mailbox. So the outbox reads that mailbox before it reports a message as expired. This
+ * class tells it when the next such request may begin, and how recent the last result is.
+ */
+export class AckFetchSchedule {
+  #completeUntilDateMs = 0
+  #request: { beganDateMs: number } | undefined
+  #failures = 0
+  #pauseEndsAtMs = 0
+
+  /** We have seen all acknowledgements that reached our mailbox before this date. */
+  get completeUntilDateMs(): number {
+    return this.#completeUntilDateMs
+  }
+
+  /** The earliest time at which `begin` may be called. Requests must not overlap. */
+  get readyAtMs(): number {
+    return this.#request === undefined ? this.#pauseEndsAtMs : NEVER
+  }
+
+  begin(dateMs: number): void {
+    this.#request = { beganDateMs: dateMs }
+  }
+
+  /** A request is complete if it has read the mailbox to its end. */
+  end({ isComplete }: { readonly isComplete: boolean }, nowMs: number): void {
+    if (isComplete) {
+      this.#completeUntilDateMs = this.#request?.beganDateMs ?? 0
+      this.#failures = 0
+    } else {
+      this.#failures += 1
+    }
+
+    this.#request = undefined
+
+    // Even a success is followed by a pause, of the base length. Each failure doubles it.
+    const pauseMs = backoffMs(this.#failures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
+    this.#pauseEndsAtMs = nowMs + pauseMs
+  }
+
+  /** Ends the pause, and forgets the last result, because the clock may have been set back. */
+  reset(dateMs: number): void {
+    this.#pauseEndsAtMs = 0
+    this.#completeUntilDateMs = 0
+
+    // A request that seems to have begun in the future must not vouch for that date.
+    if (this.#request !== undefined && this.#request.beganDateMs > dateMs) {
+      this.#request.beganDateMs = 0
+    }
+  }
 }

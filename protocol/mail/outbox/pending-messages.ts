@@ -1,5 +1,4 @@
-// Holds the outbox's numbered messages to one recipient at one priority, moves each through its
-// states, and reports those changes to the application as *receipts*.
+// Holds the messages of one sequence, moves each through its states, and emits the receipts.
 //
 //   queued      It is only in the outbox.
 //   sent        It is in the recipient's mailboxes.
@@ -10,15 +9,20 @@
 // The message fails only when all of them have refused it.
 //
 // A message can expire until it is delivered. Its plaintext is erased once no device needs it, and
-// the message is deleted once it is also handled. A name that ends in `Through` is the number of
-// the last message that it covers. All times are wall-clock times.
+// the message is deleted once it is also handled. All times are wall-clock times.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findStatus, type MessageStatus, type StatusRange } from '../acknowledgement.ts'
 import { MAIL_DEVICES_MAX, MAIL_TTL_MS } from '../limits.ts'
-import { EXPIRED, REFUSED } from './failures.ts'
-import { type Failure, hasBeenDelivered, type OutboxEffect, type OutboxMessage } from './types.ts'
+import {
+  EXPIRED,
+  type Failure,
+  hasBeenDelivered,
+  type OutboxEffect,
+  type OutboxMessage,
+  REFUSED,
+} from './types.ts'
 
 /** How long after its expiry a delivered message can still be reported as handled. */
 const HANDLED_WAIT_MS = MAIL_TTL_MS
@@ -51,13 +55,16 @@ export class PendingMessages {
   readonly #emit: (effect: OutboxEffect) => void
   /** Keyed by id, in the order of their numbers. */
   readonly #messages = new Map<string, OutboxMessage>()
-  #newestNumber: number
-  #bytes = 0
-  #nextReviewDateMs = NEVER
-  #needsAckFetch = false
+  /** The highest number that was ever used, even if that message has been deleted. */
+  newestNumber: number
+  /** The total size of the plaintexts that have not been erased. */
+  bytes = 0
+  nextReviewDateMs = NEVER
+  /** True if a message is due to expire, but its acknowledgement may be waiting in our mailbox. */
+  needsAckFetch = false
 
   constructor(newestNumber: number, emit: (effect: OutboxEffect) => void) {
-    this.#newestNumber = newestNumber
+    this.newestNumber = newestNumber
     this.#emit = emit
   }
 
@@ -65,33 +72,14 @@ export class PendingMessages {
     return this.#messages.size
   }
 
-  /** The total size of the plaintexts that have not been erased. */
-  get bytes(): number {
-    return this.#bytes
-  }
-
   get hasContentToSend(): boolean {
-    return this.#bytes > 0
-  }
-
-  /** The highest number that was ever used, even if that message has been deleted. */
-  get newestNumber(): number {
-    return this.#newestNumber
+    return this.bytes > 0
   }
 
   /** The last message before the first undelivered one, or Infinity if all are delivered. */
   get deliveredThrough(): number {
     const undelivered = [...this].find((message) => !hasBeenDelivered(message))
     return undelivered === undefined ? Infinity : undelivered.number - 1
-  }
-
-  get nextReviewDateMs(): number {
-    return this.#nextReviewDateMs
-  }
-
-  /** True if a message is due to expire, but its acknowledgement may be waiting in our mailbox. */
-  get needsAckFetch(): boolean {
-    return this.#needsAckFetch
   }
 
   get oldest(): OutboxMessage | undefined {
@@ -113,9 +101,9 @@ export class PendingMessages {
   /** Adds a message that is already in storage. */
   restore(message: OutboxMessage): void {
     this.#messages.set(message.id, message)
-    this.#newestNumber = Math.max(this.#newestNumber, message.number)
-    this.#bytes += storedBytes(message)
-    this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, message.expiresAtMs)
+    this.newestNumber = Math.max(this.newestNumber, message.number)
+    this.bytes += storedBytes(message)
+    this.nextReviewDateMs = Math.min(this.nextReviewDateMs, message.expiresAtMs)
   }
 
   add(message: OutboxMessage): void {
@@ -126,7 +114,7 @@ export class PendingMessages {
   /** Removes a message but leaves it in storage, so that it can go to another recipient. */
   detach(message: OutboxMessage): void {
     this.#messages.delete(message.id)
-    this.#bytes -= storedBytes(message)
+    this.bytes -= storedBytes(message)
   }
 
   delete(message: OutboxMessage): void {
@@ -213,14 +201,14 @@ export class PendingMessages {
    * which may call `markSent` or `giveUp`.
    */
   review(progress: Progress, onQueued: (message: OutboxMessage) => void): void {
-    this.#nextReviewDateMs = NEVER
-    this.#needsAckFetch = false
+    this.nextReviewDateMs = NEVER
+    this.needsAckFetch = false
 
     for (const message of this) {
       if (message.state !== 'handled' && progress.isRefusedByAll(message)) {
         this.giveUp(message, 'failed', REFUSED)
       } else if (isNeededByDevices(message, progress)) {
-        this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, message.expiresAtMs)
+        this.nextReviewDateMs = Math.min(this.nextReviewDateMs, message.expiresAtMs)
         if (message.state === 'queued') {
           onQueued(message)
         }
@@ -245,7 +233,7 @@ export class PendingMessages {
     const isDelivered = message.state === 'delivered'
     const deadlineMs = message.expiresAtMs + (isDelivered ? HANDLED_WAIT_MS : 0)
     if (progress.dateMs < deadlineMs) {
-      this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, deadlineMs)
+      this.nextReviewDateMs = Math.min(this.nextReviewDateMs, deadlineMs)
       return
     }
 
@@ -253,7 +241,7 @@ export class PendingMessages {
     const hasLeftDevice = message.number <= progress.confirmableThrough
     const mayHaveUnreadAcks = progress.acksCompleteDateMs < deadlineMs
     if (hasLeftDevice && mayHaveUnreadAcks) {
-      this.#needsAckFetch = true
+      this.needsAckFetch = true
       return
     }
 
@@ -266,7 +254,7 @@ export class PendingMessages {
   }
 
   #erasePlaintext(message: OutboxMessage): void {
-    this.#bytes -= storedBytes(message)
+    this.bytes -= storedBytes(message)
     message.hasPlaintext = false
     this.#emit({ kind: 'erasePlaintext', id: message.id })
   }

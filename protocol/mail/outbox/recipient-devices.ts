@@ -1,16 +1,20 @@
-// The devices of one recipient, as the outbox sees them. This class keeps that set in line with the
-// edge's list, and passes news on to each device.
+// The devices of one recipient, as a sequence sees them. This class keeps that set in line with the
+// edge's list, passes news on to each device, and issues their ack keys.
 //
-// Our messages to the recipient are numbered, and a name that ends in `Through` is the number of
-// the last message that it covers.
+// Each device gets its own random key along with the messages. A key can confirm only the messages
+// that were sent with it, so a device cannot confirm a message that it never got.
 
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
+import { HOUR_MS, KIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { lastNumber } from '../acknowledgement.ts'
-import { AckKeys } from './ack-keys.ts'
+import { ACK_KEY_BYTES, MAIL_DEVICES_MAX, MAIL_ENVELOPE_SIZES } from '../limits.ts'
 import { DeviceListStatus } from './device-list.ts'
 import { DeviceProgress } from './device-progress.ts'
-import { ResendLimit } from './resend-limit.ts'
+import type { PendingMessages } from './pending-messages.ts'
 import type {
+  AckKey,
   AckReceived,
   DeviceInput,
   Listing,
@@ -20,34 +24,40 @@ import type {
   SequenceRecord,
 } from './types.ts'
 
-/** What the devices need to know about the messages (see pending-messages.ts). */
-interface Messages {
-  readonly newestNumber: number
-  readonly deliveredThrough: number
-}
+/** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
+const ACK_KEYS_MAX = 64
+
+/**
+ * A recipient can make us send our unacknowledged messages again whenever it likes: by claiming a
+ * gap, a broken session or a new device. We pay for the traffic and the storage, so a token bucket
+ * limits how often we comply. All of its devices share it.
+ */
+const RESEND_RATE: Rate = { burst: 2 * MAIL_DEVICES_MAX, perSecond: 1_000 / (6 * HOUR_MS) }
+/** A backlog of this size or more costs a whole token, and a smaller one a part of it. */
+const FULL_COST_BYTES = 64 * KIB
 
 export class RecipientDevices {
   readonly list: DeviceListStatus
-  /** The keys with which the devices authenticate their acknowledgements. */
-  readonly ackKeys: AckKeys
-  readonly resendLimit = new ResendLimit()
+  /** The newest comes first. */
+  ackKeys: readonly AckKey[]
+  readonly #resendLimit = new RateLimiter()
   readonly #devices = new Map<PeerId, DeviceProgress>()
   readonly #recipient: PeerId
-  readonly #messages: Messages
+  readonly #messages: PendingMessages
   readonly #options: OutboxOptions
   #maybeOnRemovedThrough = 0
 
-  constructor(record: SequenceRecord, messages: Messages, options: OutboxOptions) {
+  constructor(record: SequenceRecord, messages: PendingMessages, options: OutboxOptions) {
     this.list = new DeviceListStatus(record)
-    this.ackKeys = new AckKeys(record.keys, options.newSecret)
+    this.ackKeys = record.keys
     this.#recipient = record.to
     this.#messages = messages
     this.#options = options
 
     // Whatever was in flight before the restart may have arrived.
-    const maybeStoredThrough = this.ackKeys.confirmableThrough
+    const maybeStoredThrough = this.confirmableThrough
     for (const stored of record.devices) {
-      this.#devices.set(stored.id, new DeviceProgress(stored, { maybeStoredThrough }))
+      this.#devices.set(stored.id, new DeviceProgress(stored, maybeStoredThrough))
     }
   }
 
@@ -64,8 +74,13 @@ export class RecipientDevices {
     return Math.min(this.list.record.listedThrough, ...acknowledged)
   }
 
+  /** The last message for which we would accept an acknowledgement from any device. */
+  get confirmableThrough(): number {
+    return Math.max(0, ...this.ackKeys.map(({ confirmsThrough }) => confirmsThrough))
+  }
+
   isInAnyMailbox(messageNumber: number): boolean {
-    return this.all.some(({ mailbox }) => mailbox.storedThrough >= messageNumber)
+    return this.all.some(({ storedThrough }) => storedThrough >= messageNumber)
   }
 
   /** True if all mailboxes have refused the message, and it can arrive in no other way. */
@@ -86,7 +101,7 @@ export class RecipientDevices {
 
     // The keys show to which devices we have sent it. The placeholder for the next login is left
     // out, because the device that takes its place answers for itself.
-    const sentTo = this.ackKeys.all
+    const sentTo = this.ackKeys
       .filter(
         ({ device, confirmsThrough }) => confirmsThrough >= number && device !== this.#recipient,
       )
@@ -135,17 +150,62 @@ export class RecipientDevices {
   onMessageAdded(): void {
     this.list.onMessageAdded()
 
-    for (const { mailbox } of this.all) {
-      mailbox.retryIfRefused()
+    for (const device of this.all) {
+      device.retryIfRefused()
     }
   }
 
   endBackoffs(): void {
     this.list.endBackoff()
 
-    for (const { mailbox } of this.all) {
-      mailbox.endBackoff()
+    for (const device of this.all) {
+      device.retryAtMs = 0
     }
+  }
+
+  /**
+   * A mailbox that is new, or that we fill again, must be sent all unacknowledged messages. That
+   * takes a permit from the rate limit. Returns false if the device has to wait for one.
+   */
+  tryTakePermit(device: DeviceProgress, nowMs: number): boolean {
+    const backlog = [...this.#messages].filter(
+      ({ number, hasPlaintext }) => hasPlaintext && number > device.acknowledgedThrough,
+    )
+
+    // Even a tiny message is padded to the smallest size of envelope.
+    const [smallestSize] = MAIL_ENVELOPE_SIZES
+    const backlogBytes = backlog.reduce((sum, { bytes }) => sum + Math.max(bytes, smallestSize), 0)
+    const cost = Math.min(1, backlogBytes / FULL_COST_BYTES)
+
+    const permit = this.#resendLimit.take(RESEND_RATE, cost, nowMs)
+    if (permit.ok) {
+      device.needsPermit = false
+    } else {
+      device.retryAtMs = nowMs + permit.retryAfterMs
+    }
+
+    return permit.ok
+  }
+
+  /**
+   * Returns the secret to send to a device, and lets it confirm the messages that the put carries.
+   * `oldestNumber` is the oldest message that is still in the outbox.
+   */
+  issueAckKey(device: PeerId, put: { carriesThrough: number; oldestNumber: number }): string {
+    const current = this.ackKeys.find((key) => key.device === device && !key.isRetired)
+    if (current !== undefined) {
+      current.confirmsThrough = Math.max(current.confirmsThrough, put.carriesThrough)
+      return current.secret
+    }
+
+    const secret = this.#options.newSecret(ACK_KEY_BYTES)
+    const created = { secret, device, confirmsThrough: put.carriesThrough, isRetired: false }
+    const stillUseful = this.ackKeys.filter(
+      (key) => !key.isRetired || key.confirmsThrough >= put.oldestNumber,
+    )
+    this.ackKeys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
+
+    return secret
   }
 
   /**
@@ -153,7 +213,7 @@ export class RecipientDevices {
    * Returns the device and the last message that it confirms, or undefined for an unknown key.
    */
   onAckReceived({ ackKey, ranges, hasGap }: AckReceived, nowMs: number) {
-    const key = this.ackKeys.all.find(({ secret }) => secret === ackKey)
+    const key = this.ackKeys.find(({ secret }) => secret === ackKey)
     if (key === undefined) {
       return undefined
     }
@@ -178,13 +238,13 @@ export class RecipientDevices {
 
   /** Handles the end of a request to store messages in a device's mailbox. */
   onPutEnded({ device: id, outcome }: PutEnded, nowMs: number): void {
-    const mailbox = this.#devices.get(id)?.mailbox
-    if (mailbox?.putInFlight === undefined) {
+    const device = this.#devices.get(id)
+    if (device?.putInFlight === undefined) {
       return
     }
 
     if (outcome.kind === 'stored') {
-      this.list.onMailStored(mailbox.putInFlight.newestAtStart, this.#options.toDateMs(nowMs))
+      this.list.onMailStored(device.putInFlight.newestAtStart, this.#options.toDateMs(nowMs))
     }
 
     // Unless the refusal was for lack of space, the device may have been replaced by another.
@@ -194,14 +254,14 @@ export class RecipientDevices {
       this.list.markStale()
     }
 
-    mailbox.onPutEnded(outcome, this.#messages.newestNumber, nowMs, this.#options.random)
+    device.onPutEnded(outcome, this.#messages.newestNumber, nowMs, this.#options.random)
   }
 
   onDeviceInput({ kind, device: id }: DeviceInput): void {
     const device = this.#devices.get(id)
 
     if (kind === 'resendNeeded') {
-      device?.mailbox.forgetStored()
+      device?.forgetStored()
     } else if (device === undefined) {
       this.list.markStale()
     }
@@ -224,28 +284,31 @@ export class RecipientDevices {
    * others, so we retire all keys.
    */
   #remove(removed: DeviceProgress): void {
-    // The device was removed at some time since we last checked the list. An old key may therefore
-    // confirm only the messages from before that check, and those that its device has acknowledged.
     const { listedThrough } = this.list.record
-    const trustedThrough = (id: PeerId) => {
-      const acknowledgedThrough = this.#devices.get(id)?.acknowledgedThrough ?? 0
-      return Math.max(listedThrough, acknowledgedThrough)
+
+    for (const key of this.ackKeys.filter(({ isRetired }) => !isRetired)) {
+      // The device was removed at some time since we last checked the list. An old key may therefore
+      // confirm only the messages from before that check, and those that its device has acknowledged.
+      const device = this.#devices.get(key.device)
+      const trustedThrough = Math.max(listedThrough, device?.acknowledgedThrough ?? 0)
+      key.confirmsThrough = Math.min(key.confirmsThrough, trustedThrough)
+      key.isRetired = true
+
+      // If a device can no longer confirm all that we have mailed it, we resend that with a new key.
+      if (
+        device !== undefined &&
+        device !== removed &&
+        device.mailedThrough > key.confirmsThrough
+      ) {
+        device.forgetStored()
+      }
     }
 
-    const retiredKeys = this.ackKeys.retireAll(trustedThrough)
     this.#devices.delete(removed.id)
 
     if (!this.isNextLoginPlaceholder(removed)) {
       const { maybeReachedThrough } = removed
       this.#maybeOnRemovedThrough = Math.max(this.#maybeOnRemovedThrough, maybeReachedThrough)
-    }
-
-    // If a device can no longer confirm all that we have mailed it, we resend that with a new key.
-    for (const key of retiredKeys) {
-      const device = this.#devices.get(key.device)
-      if (device !== undefined && mailedThrough(device) > key.confirmsThrough) {
-        device.mailbox.forgetStored()
-      }
     }
   }
 }
@@ -253,9 +316,4 @@ export class RecipientDevices {
 /** Returns true if the recipient has had devices, but has none now. */
 export function isSignedOut({ devices, hadDevices }: Listing): boolean {
   return devices.length === 0 && hadDevices
-}
-
-/** Returns the last message that is in the device's mailbox, or on its way there. */
-function mailedThrough({ mailbox }: DeviceProgress): number {
-  return Math.max(mailbox.storedThrough, mailbox.putInFlight?.carriesThrough ?? 0)
 }

@@ -1,41 +1,48 @@
-// Delivers one *sequence*, the numbered messages to one identity at one priority, to each of that
-// identity's devices. batch-sender.ts makes the *puts*, the requests that store them in a
-// device's mailbox.
-//
-// The edge gives us the *list* of those devices. If we suspect that our copy is wrong, it is
-// *stale*, and we make no puts until we have fetched it again.
+// Delivers one sequence to each of the recipient's devices, in batches of one put each. We make no
+// puts while our list of those devices is stale.
 //
 // The outbox machine drives a sequence in three steps. First it reports a fact, such as the end of
 // a put. `review` then derives the outcomes of the messages, and `advance` starts the work that is
 // due.
-//
-// A name that ends in `Through` is the number of the last message that it covers. Names that end in
-// `DateMs` are wall-clock times, whereas `nowMs` and `AtMs` are monotonic.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
-import { NEVER } from '../../core/base/units.ts'
+import { KIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { MAIL_TTL_MAX_MS } from '../limits.ts'
-import { BatchSender } from './batch-sender.ts'
-import { noMailbox, signedOut } from './failures.ts'
+import type { Predecessor } from '../envelope-content.ts'
+import { MAIL_BATCH_ENVELOPES_MAX, MAIL_PREDECESSORS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
+import type { DeviceProgress } from './device-progress.ts'
 import { PendingMessages } from './pending-messages.ts'
 import { isSignedOut, RecipientDevices } from './recipient-devices.ts'
-import type {
-  AckReceived,
-  DeviceInput,
-  DevicesFetched,
-  Failure,
-  Listing,
-  NewMessage,
-  OutboxEffect,
-  OutboxMessage,
-  OutboxOptions,
-  PutEnded,
-  SequenceRecord,
+import {
+  type AckReceived,
+  type DeviceInput,
+  type DevicesFetched,
+  type Failure,
+  hasBeenDelivered,
+  type Listing,
+  type NewMessage,
+  noMailbox,
+  type OutboxEffect,
+  type OutboxMessage,
+  type OutboxOptions,
+  type PutEnded,
+  type SequenceRecord,
+  signedOut,
 } from './types.ts'
 
 /** A message can wait in the recipient's mailbox, and its acknowledgement can then wait in ours. */
 const ROUND_TRIP_MAX_MS = 2 * MAIL_TTL_MAX_MS
+
+/** A batch ends with the message that reaches either limit. */
+const PUT_BATCH = { messages: MAIL_BATCH_ENVELOPES_MAX, bytes: 128 * KIB }
+/** A mailbox whose last put failed gets a single message, in case it fails again. */
+const PROBE_BATCH = { messages: 1, bytes: Infinity }
+
+interface SelectedMessage {
+  readonly message: OutboxMessage
+  /** The earlier messages that the device still lacks, for which it holds this one back. */
+  readonly predecessors: readonly Predecessor[]
+}
 
 export interface SequenceContext extends OutboxOptions {
   emit(effect: OutboxEffect): void
@@ -50,9 +57,8 @@ export class OutboxSequence {
   readonly messages: PendingMessages
   readonly devices: RecipientDevices
   readonly #context: SequenceContext
-  readonly #sender: BatchSender
-  #lastAddedDateMs: number
-  #wakeAtMs = NEVER
+  lastAddedDateMs: number
+  wakeAtMs = NEVER
 
   constructor(record: SequenceRecord, context: SequenceContext) {
     this.id = record.id
@@ -61,30 +67,12 @@ export class OutboxSequence {
     this.messages = new PendingMessages(record.lastNumber, context.emit)
     this.devices = new RecipientDevices(record, this.messages, context)
     this.#context = context
-    this.#lastAddedDateMs = record.lastAddedDateMs
-
-    this.#sender = new BatchSender(this.messages, this.devices, {
-      sequenceId: record.id,
-      to: record.to,
-      priority: record.priority,
-      toDateMs: (nowMs) => context.toDateMs(nowMs),
-      emit: (effect) => context.emit(effect),
-      tryToStartRequest: () => context.tryToStartRequest(this),
-      save: () => this.#save(),
-    })
-  }
-
-  get lastAddedDateMs(): number {
-    return this.#lastAddedDateMs
-  }
-
-  get wakeAtMs(): number {
-    return this.#wakeAtMs
+    this.lastAddedDateMs = record.lastAddedDateMs
   }
 
   /** When an empty sequence can be deleted, because no acknowledgement can arrive any more. */
   get obsoleteDateMs(): number {
-    return this.messages.size > 0 ? NEVER : this.#lastAddedDateMs + ROUND_TRIP_MAX_MS
+    return this.messages.size > 0 ? NEVER : this.lastAddedDateMs + ROUND_TRIP_MAX_MS
   }
 
   // ---- messages ---------------------------------------------------------------------------------
@@ -103,7 +91,7 @@ export class OutboxSequence {
   add(message: NewMessage, numberMin: number, nowMs: number): void {
     const number = Math.max(this.messages.newestNumber + 1, numberMin)
     this.messages.add({ ...message, number, state: 'queued', hasPlaintext: true, refusedBy: [] })
-    this.#lastAddedDateMs = this.#context.toDateMs(nowMs)
+    this.lastAddedDateMs = this.#context.toDateMs(nowMs)
 
     this.devices.onMessageAdded()
     this.#save()
@@ -124,8 +112,8 @@ export class OutboxSequence {
 
   /** Fails the queued messages, except those that may already be on their way to a device. */
   failQueued(failure: Failure): void {
-    for (const { mailbox } of this.devices.all) {
-      mailbox.markRefused({ failure, refusedThrough: this.messages.newestNumber })
+    for (const device of this.devices.all) {
+      device.refusal = { failure, refusedThrough: this.messages.newestNumber }
     }
 
     this.#failQueuedIf((message) => this.devices.isUndeliverable(message.number), failure)
@@ -134,8 +122,8 @@ export class OutboxSequence {
   /** Repeats what is in mailboxes but unacknowledged, so that the devices acknowledge it again. */
   resendMailed(): void {
     for (const device of this.devices.all) {
-      if (device.mailbox.storedThrough > device.acknowledgedThrough) {
-        device.mailbox.forgetStored()
+      if (device.storedThrough > device.acknowledgedThrough) {
+        device.forgetStored()
       }
     }
 
@@ -196,7 +184,7 @@ export class OutboxSequence {
     const progress = {
       dateMs: this.#context.toDateMs(nowMs),
       onAllDevicesThrough: this.devices.onAllDevicesThrough,
-      confirmableThrough: this.devices.ackKeys.confirmableThrough,
+      confirmableThrough: this.devices.confirmableThrough,
       acksCompleteDateMs,
       isRefusedByAll: (message: OutboxMessage) => this.devices.isRefusedByAll(message),
     }
@@ -213,7 +201,7 @@ export class OutboxSequence {
     }
 
     // If the message is undeliverable, all mailboxes have refused it. We report the first reason.
-    const refusal = devices[0]?.mailbox.refusal
+    const refusal = devices[0]?.refusal
     if (refusal !== undefined && !list.isStale && this.devices.isUndeliverable(message.number)) {
       this.#fail(message, refusal.failure)
     }
@@ -242,7 +230,13 @@ export class OutboxSequence {
     const dateMs = this.#context.toDateMs(nowMs)
     const toMonotonic = (otherDateMs: number) => otherDateMs - (dateMs - nowMs)
 
-    this.#sender.sendToDevices(nowMs, dateMs)
+    for (const device of this.devices.all) {
+      device.resendIfDue(dateMs)
+
+      if (device.isReadyForPut(nowMs) && !this.devices.list.isStale) {
+        this.#put(device, nowMs, dateMs)
+      }
+    }
 
     const fetchAtMs = this.#nextListFetchAtMs(toMonotonic)
     if (fetchAtMs <= nowMs) {
@@ -253,7 +247,83 @@ export class OutboxSequence {
     const deviceTimers = this.devices.all.flatMap((device) => device.listTimers(toMonotonic))
     const timers = [fetchAtMs, ...deviceTimers].filter((atMs) => atMs > nowMs)
     const deadlineDateMs = Math.min(this.messages.nextReviewDateMs, this.obsoleteDateMs)
-    this.#wakeAtMs = Math.min(toMonotonic(deadlineDateMs), ...timers)
+    this.wakeAtMs = Math.min(toMonotonic(deadlineDateMs), ...timers)
+  }
+
+  #put(device: DeviceProgress, nowMs: number, dateMs: number): void {
+    const selected = this.#selectBatch(device, dateMs)
+    const carriesThrough = selected.at(-1)?.message.number
+    if (carriesThrough === undefined) {
+      return
+    }
+
+    const isPermitted = !device.needsPermit || this.devices.tryTakePermit(device, nowMs)
+    if (!isPermitted || !this.#context.tryToStartRequest(this)) {
+      return
+    }
+
+    device.onPutStarted({ carriesThrough, newestAtStart: this.messages.newestNumber })
+
+    const oldestNumber = this.messages.oldest?.number ?? 0
+    const ackKey = this.devices.issueAckKey(device.id, { carriesThrough, oldestNumber })
+    this.#save()
+
+    const { id: sequenceId, to, priority } = this
+    const headers = selected.map(({ message: { id, number, expiresAtMs }, predecessors }) => {
+      return { id, sequenceId, priority, number, oldestNumber, expiresAtMs, predecessors, ackKey }
+    })
+
+    const { listVersion } = this.devices.list.record
+    const batch = { to, device: device.id, sequenceId, listVersion, headers }
+    this.#context.emit({ kind: 'put', batch })
+  }
+
+  #selectBatch(device: DeviceProgress, dateMs: number): SelectedMessage[] {
+    const { reachedThrough } = device
+    const limits = device.hasLastPutFailed ? PROBE_BATCH : PUT_BATCH
+    const selected: SelectedMessage[] = []
+    const predecessors: Predecessor[] = []
+    let bytes = 0
+
+    for (const message of this.messages) {
+      if (!this.#shouldReach(device, message, dateMs)) {
+        continue
+      }
+
+      if (message.number > reachedThrough) {
+        selected.push({ message, predecessors: [...predecessors] })
+        bytes += message.bytes
+      }
+
+      if (selected.length >= limits.messages || bytes >= limits.bytes) {
+        break
+      }
+
+      addPredecessor(predecessors, { number: message.number, expiresAtMs: message.expiresAtMs })
+    }
+
+    return selected
+  }
+
+  #shouldReach(device: DeviceProgress, message: OutboxMessage, dateMs: number): boolean {
+    const isAcknowledged = message.number <= device.acknowledgedThrough
+    const hasExpired = message.expiresAtMs <= dateMs
+
+    // The plaintext is erased once the message has expired, or all known devices have it.
+    if (isAcknowledged || hasExpired || !message.hasPlaintext) {
+      return false
+    }
+
+    if (!this.devices.isNextLoginPlaceholder(device)) {
+      return true
+    }
+
+    // Mail for the next login is encrypted to a long-term key, which is weaker. So the sender must
+    // have opted in, and we must have checked since then that there really is no device.
+    const wasCheckedSince = message.number <= this.devices.list.record.listedThrough
+
+    // A message that reached a device before the user signed out is not repeated at the next login.
+    return message.keepForNextLogin && wasCheckedSince && !hasBeenDelivered(message)
   }
 
   #fetchList(): void {
@@ -278,14 +348,14 @@ export class OutboxSequence {
     const { all: devices, list } = this.devices
 
     // A put in flight checks our list too, because the edge refuses it if the list is outdated.
-    if (devices.some(({ mailbox }) => mailbox.putInFlight !== undefined)) {
+    if (devices.some(({ putInFlight }) => putInFlight !== undefined)) {
       return NEVER
     }
 
     const { newestNumber } = this.messages
     return list.refreshDateMs({
       number: newestNumber,
-      addedDateMs: this.#lastAddedDateMs,
+      addedDateMs: this.lastAddedDateMs,
       isAcknowledged: devices.some((device) => device.acknowledgedThrough >= newestNumber),
     })
   }
@@ -297,8 +367,8 @@ export class OutboxSequence {
       to: this.to,
       priority: this.priority,
       lastNumber: this.messages.newestNumber,
-      lastAddedDateMs: this.#lastAddedDateMs,
-      keys: this.devices.ackKeys.all,
+      lastAddedDateMs: this.lastAddedDateMs,
+      keys: this.devices.ackKeys,
       devices: this.devices.all.map((device) => device.toRecord()),
     }
 
@@ -320,4 +390,21 @@ export function newSequenceRecord(id: string, { to, priority }: NewMessage): Seq
     keys: [],
     devices: [],
   }
+}
+
+/**
+ * Waiting for a message implies waiting for all earlier ones, so an earlier one stays in the list
+ * only if it expires later. With equal lifetimes, the list therefore has a single entry.
+ *
+ * For example, if messages 1, 2 and 3 expire at 9:00, 7:00 and 8:00, the list becomes [1, 3].
+ */
+function addPredecessor(predecessors: Predecessor[], added: Predecessor): void {
+  const lastToKeep = predecessors.findLastIndex((other) => other.expiresAtMs > added.expiresAtMs)
+  predecessors.splice(lastToKeep + 1)
+
+  // If the list is full, its last entry is merged with the new one, keeping the later expiry and
+  // the higher number. The receiver may then wait longer than necessary, but never breaks the
+  // order.
+  const merged = predecessors.length === MAIL_PREDECESSORS_MAX ? predecessors.pop() : undefined
+  predecessors.push(merged === undefined ? added : { ...merged, number: added.number })
 }

@@ -1,8 +1,4 @@
-// The stored records, inputs and effects of the outbox machine.
-//
-// The messages to one identity at one priority form a *sequence*, in which they are numbered. They
-// reach each of that identity's devices by a *put*, which is
-// a request that stores them in the device's mailbox.
+// The stored records, inputs, effects and failures of the outbox machine.
 //
 // `to` is always the recipient's identity, and `device` one of its devices. Both have ids of the
 // type `PeerId`. Stored times are wall-clock times, by the edge's clock.
@@ -10,11 +6,17 @@
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
 import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
+import { MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
 import type { MessageHeader } from '../envelope-content.ts'
-import type { AckKey } from './ack-keys.ts'
-import type { DeviceListRecord } from './device-list.ts'
+
+/**
+ * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
+ * have been delivered to one device, and if there are none, `send()` fails with `queue-full`.
+ */
+export const OUTBOX_MESSAGES_MAX = 50_000
+export const OUTBOX_BYTES_MAX = 256 * MIB
 
 /**
  * What the application is told about a message. `delivered` and `handled` report progress. A
@@ -32,7 +34,7 @@ export interface Failure {
 
 // ---- stored records -----------------------------------------------------------------------------
 
-/** Describes a message. Its content, the *plaintext*, is stored outside the machine. */
+/** Describes a message. Its content, the plaintext, is stored outside the machine. */
 export interface NewMessage {
   readonly id: string
   readonly to: PeerId
@@ -80,6 +82,24 @@ export interface DeviceProgressRecord {
   readonly acknowledgedThrough: number
   /** A mailbox keeps mail for a limited time. If a message lives longer, we put it again then. */
   readonly repeatDateMs: number | undefined
+}
+
+export interface AckKey {
+  /** Random bytes, in base64url. */
+  readonly secret: string
+  readonly device: PeerId
+  confirmsThrough: number
+  /** A retired key is sent with no new messages. */
+  isRetired: boolean
+}
+
+export interface DeviceListRecord {
+  /** Undefined while the edge has listed no device. */
+  listVersion: string | undefined
+  /** When the edge last told us that our list is current. */
+  listedDateMs: number
+  /** The number of our newest message at that time. Later ones may need devices that we lack. */
+  listedThrough: number
 }
 
 export interface SequenceRecord extends DeviceListRecord {
@@ -222,4 +242,37 @@ export interface OutboxOptions {
   readonly newSecret: (bytes: number) => string
   /** Converts the machine's monotonic time to the time by the edge's clock. */
   readonly toDateMs: ToWallClock
+}
+
+// ---- failures, as the application sees them -----------------------------------------------------
+
+export const OUTBOX_FULL: Failure = {
+  code: 'queue-full',
+  message: `the outbox is full (${OUTBOX_MESSAGES_MAX} messages, or ${OUTBOX_BYTES_MAX} bytes)`,
+}
+
+export const EXPIRED: Failure = {
+  code: 'timeout',
+  message: 'the message expired (`ttlMs`) before the peer or its mailbox could be reached',
+}
+
+/** An acknowledgement does not say why the recipient has refused a message. */
+export const REFUSED: Failure = {
+  code: 'declined',
+  message: "the recipient refused the message, for example because of the channel's schema",
+}
+
+export function noMailbox(peer: PeerId): Failure {
+  return {
+    code: 'peer-unreachable',
+    message: `the peer is in no room with this client, and has no mailbox (${peer})`,
+  }
+}
+
+export function signedOut(peer: PeerId): Failure {
+  return {
+    code: 'peer-unreachable',
+    message: `all devices of ${peer} have signed out or been removed`,
+    hint: 'The message was not sent. To let it wait at the edge, send it with `keepForNextLogin: true`.',
+  }
 }

@@ -4,7 +4,7 @@
 import { afterEach, describe, expect, it } from 'vitest'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import { MailState } from '../../../client/mail/state.ts'
+import { MailState } from '../../../client/mail/keys/state.ts'
 import type { Changes } from '../../../client/mail/storage.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,7 +1,7 @@
 // Tests what the outbox concludes from reading its own mailbox, when the clock changes meanwhile.
 
 import { expect, it } from 'vitest'
-import { AckFetchSchedule } from '../../../protocol/mail/outbox/ack-fetch-schedule.ts'
+import { AckFetchSchedule } from '../../../protocol/mail/outbox/machine.ts'
 
 it.each([
   { clock: 'runs on', dateMs: 5_001, completeUntilDateMs: 5_000 },

@@ -2,11 +2,11 @@
 
 import { expect, it, vi } from 'vitest'
 import type { FeatureHost } from '../../../client/core/index.ts'
-import { ChannelRouter } from '../../../client/mail/channel-router.ts'
-import { Deliveries } from '../../../client/mail/deliveries.ts'
+import type { TabContext } from '../../../client/mail/context.ts'
 import type { Mail } from '../../../client/mail/mail.ts'
-import { ReceiptEvents } from '../../../client/mail/receipt-events.ts'
-import type { TabContext } from '../../../client/mail/tab-context.ts'
+import { Deliveries } from '../../../client/mail/receiving/deliveries.ts'
+import { ChannelRouter } from '../../../client/mail/router.ts'
+import { ReceiptEvents } from '../../../client/mail/sending/receipts.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 
 it('queues a message once, however many others pass while it waits for a listener', () => {

@@ -4,8 +4,8 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
+import { WriteBuffer } from '../../../client/core/internals.ts'
 import { PeerLink } from '../../../client/core/link/peer-link.ts'
-import { Journal } from '../../../client/mail/journal.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
@@ -85,9 +85,12 @@ describe('mail and links', () => {
     const counted = Promise.withResolvers<number | undefined>()
 
     // The deletion can be committed before any timer fires, so we hold back its confirmation.
-    const { afterCommit } = Journal.prototype
+    const { afterCommit } = WriteBuffer.prototype
     bob.mail.on('message', () => {
-      vi.spyOn(Journal.prototype, 'afterCommit').mockImplementation(function (this: Journal, then) {
+      vi.spyOn(WriteBuffer.prototype, 'afterCommit').mockImplementation(function (
+        this: WriteBuffer,
+        then,
+      ) {
         void counted.promise.then(() => afterCommit.call(this, then))
       })
       setTimeout(() => counted.resolve(bob.status()?.inbox))

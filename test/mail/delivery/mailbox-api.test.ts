@@ -1,15 +1,13 @@
 // Tests how a client reads the answers to its HTTP requests to mailboxes.
 
 import { expect, it, vi } from 'vitest'
-import type { EdgeAccess } from '../../../client/core/index.ts'
-import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
-import { MailboxHttp } from '../../../client/mail/mailbox-http.ts'
+import type { EdgeAccess, FeatureHost } from '../../../client/core/index.ts'
+import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 
 function requestDevices(response: Response, onUserDenied = () => {}) {
   const edge = { url: new URL('https://edge.test'), fetch: async () => response }
-  const listener = { onUserDenied, onUnreadableResponse() {} }
-  const api = new MailboxApi(new MailboxHttp(edge as unknown as EdgeAccess, listener))
+  const api = new MailboxApi({} as FeatureHost, edge as unknown as EdgeAccess, onUserDenied)
 
   return api.getDevices('bob' as PeerId)
 }

@@ -2,11 +2,10 @@
 // own connection to the same SQLite file.
 
 import { statSync } from 'node:fs'
-import { DatabaseSync } from 'node:sqlite'
 import { expect, it, vi } from 'vitest'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
-import { ProcessChannel } from '../../../client/mail/processes.ts'
-import type { TabMessage } from '../../../client/mail/tab-messages.ts'
+import type { TabMessage } from '../../../client/mail/tabs/messages.ts'
+import { ProcessChannel } from '../../../client/mail/tabs/processes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { directory } from '../../core/identity/identity-directory.ts'
 
@@ -16,7 +15,6 @@ async function openProcess(processId: string) {
   const failures: unknown[] = []
   const channel = new ProcessChannel({
     storage,
-    network: 'default',
     processId,
     receive: ({ kind }) => received.push(kind),
     onFailure: (problem) => failures.push(problem),
@@ -35,31 +33,6 @@ async function openProcess(processId: string) {
   }
 }
 
-it('carries pings and pongs without writing to the database', async () => {
-  await using leader = await openProcess('leader')
-  leader.channel.post({ kind: 'elected' })
-  await expect.poll(() => leader.storage.list('processes/members/')).toHaveLength(1)
-
-  await using follower = await openProcess('follower')
-  follower.channel.post({ kind: 'acksFlushed' })
-  await expect.poll(() => leader.received).toEqual(['acksFlushed'])
-
-  // From now on, every message that is added to a queue fails.
-  using database = new DatabaseSync(`${directory}/ada.sqlite`)
-  database.exec(`
-    CREATE TRIGGER read_only BEFORE INSERT ON rows BEGIN SELECT RAISE(FAIL, 'a write'); END`)
-
-  for (let round = 1; round <= 2; round++) {
-    follower.channel.post({ kind: 'ping' })
-    await expect.poll(() => leader.received.length).toBe(1 + round)
-    leader.channel.post({ kind: 'pong' })
-    await expect.poll(() => follower.received.length).toBe(round)
-  }
-
-  expect(leader.received).toEqual(['acksFlushed', 'ping', 'ping'])
-  expect(follower.received).toEqual(['pong', 'pong'])
-})
-
 it('reads its queue again after a failure, although nothing more is committed', async () => {
   await using leader = await openProcess('leader')
   leader.channel.post({ kind: 'elected' })
@@ -77,6 +50,5 @@ it('reads its queue again after a failure, although nothing more is committed', 
   commit.mockRestore()
   leader.failures.length = 0
 
-  follower.channel.post({ kind: 'ping' })
   await expect.poll(() => leader.received).toContain('acksFlushed')
 })

@@ -12,7 +12,7 @@ import type {
   InboxMessage,
   InboxSequence,
 } from '../../../protocol/mail/inbox/types.ts'
-import { OUTBOX_BYTES_MAX, OutboxMachine } from '../../../protocol/mail/outbox/machine.ts'
+import { OutboxMachine } from '../../../protocol/mail/outbox/machine.ts'
 import type {
   Batch,
   NewMessage,
@@ -21,6 +21,7 @@ import type {
   OutboxMessage,
   SequenceRecord,
 } from '../../../protocol/mail/outbox/types.ts'
+import { OUTBOX_BYTES_MAX } from '../../../protocol/mail/outbox/types.ts'
 import { cases } from '../../support/cases.ts'
 
 const ADA = 'ada' as PeerId

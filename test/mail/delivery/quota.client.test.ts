@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
+import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
 

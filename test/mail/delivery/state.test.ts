@@ -3,12 +3,10 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
-import { applyDeviceList } from '../../../client/mail/device-list-changes.ts'
-import { EnvelopeSealer } from '../../../client/mail/envelope-sealer.ts'
-import type { MailboxRestorer } from '../../../client/mail/mailbox-restorer.ts'
-import type { OwnMailboxApi } from '../../../client/mail/own-mailbox-api.ts'
-import { PrekeyPublisher } from '../../../client/mail/prekeys.ts'
-import { MailState } from '../../../client/mail/state.ts'
+import type { FeatureHost } from '../../../client/core/index.ts'
+import { PrekeyPublisher } from '../../../client/mail/keys/prekeys.ts'
+import { MailState } from '../../../client/mail/keys/state.ts'
+import { EnvelopeWriter } from '../../../client/mail/sending/envelope-writer.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
@@ -69,7 +67,7 @@ it('erases the sessions of a device a month after it has left the list', async (
   const peer = peerIdText(alice.id)
   await state.update((changes) => {
     state.updateDevice(peer, { sessionRecord: bob.with(alice) as SessionRecord }, changes)
-    applyDeviceList(state, peer, { devices: [] }, changes)
+    state.applyDeviceList(peer, { devices: [] }, changes)
   })
 
   const counts: number[] = []
@@ -104,9 +102,9 @@ it('keeps no envelope for a retry if its session was not stored', async () => {
   const first = { header, index: 0, count: 2, bytes: new Uint8Array(1) }
   const unencodable = { ...first, index: 1, bytes: undefined as never }
 
-  const sealer = new EnvelopeSealer(state)
-  await expect(sealer.sealParts(address, [first, unencodable], undefined)).rejects.toThrow()
-  await sealer.sealParts(address, [first], undefined)
+  const writer = new EnvelopeWriter({} as FeatureHost, state, vi.fn())
+  await expect(writer.sealParts(address, [first, unencodable], undefined)).rejects.toThrow()
+  await writer.sealParts(address, [first], undefined)
 
   // The next envelope would otherwise use the key of the first again.
   expect(state.getDevice(address).sessionRecord).not.toBe(sessionRecord)
@@ -116,12 +114,13 @@ it('does not postpone the next one-time prekeys for an upload that had none', as
   const suite = await openSuite()
   const { bob } = await acquainted(suite)
   const state = await MailState.open(suite, bob.identity, memoryStorage(), bob.mailbox)
-  const publishPrekeys = vi.fn()
-  const publisher = new PrekeyPublisher(
-    state,
-    { publishPrekeys } as unknown as OwnMailboxApi,
-    { restore() {}, markRestocked() {} } as unknown as MailboxRestorer,
-  )
+  const uploadPrekeys = vi.fn()
+  const publisher = new PrekeyPublisher(state, {
+    uploadPrekeys,
+    uploadAccessKey: vi.fn(),
+    restoreSettings: vi.fn(),
+    onEmptied: vi.fn(),
+  })
 
   vi.useFakeTimers({ toFake: ['performance'] })
   await publisher.publish()
@@ -133,5 +132,5 @@ it('does not postpone the next one-time prekeys for an upload that had none', as
 
   vi.advanceTimersByTime(30_000)
   await publisher.publish()
-  expect(publishPrekeys).toHaveBeenCalledTimes(3)
+  expect(uploadPrekeys).toHaveBeenCalledTimes(3)
 })

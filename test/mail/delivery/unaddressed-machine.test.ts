@@ -64,12 +64,3 @@ it('fails only the messages to a user who does not exist', () => {
   ])
   expect(machine.ids).toEqual(['to Bob'])
 })
-
-it('leaves the messages to the next leader once it has closed', () => {
-  const machine = createMachine()
-  machine.receive({ kind: 'add', message: toAda('first') }, 0)
-  machine.receive({ kind: 'close' }, 0)
-
-  expect(machine.receive({ kind: 'found', userId: 'ada', user }, 1)).toEqual([])
-  expect(machine.wakeAtMs).toBeUndefined()
-})

@@ -1,14 +1,14 @@
 // Tests how often the outbox looks up users, and how much it holds, while the directory is down.
 
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import type { LeaderContext } from '../../../client/mail/leader-context.ts'
-import type { MailOutbox } from '../../../client/mail/outbox.ts'
-import type { Receipts } from '../../../client/mail/receipts.ts'
+import type { LeaderContext } from '../../../client/mail/context.ts'
+import type { MailOutbox } from '../../../client/mail/sending/outbox.ts'
+import type { Receipts } from '../../../client/mail/sending/receipts.ts'
+import { Unaddressed } from '../../../client/mail/sending/unaddressed.ts'
 import { UNADDRESSED } from '../../../client/mail/storage.ts'
-import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tab-messages.ts'
-import { Unaddressed } from '../../../client/mail/unaddressed.ts'
+import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tabs/messages.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { OUTBOX_BYTES_MAX } from '../../../protocol/mail/outbox/machine.ts'
+import { OUTBOX_BYTES_MAX } from '../../../protocol/mail/outbox/types.ts'
 
 beforeEach(() => {
   vi.useFakeTimers()
@@ -83,6 +83,20 @@ it("a tab's key for a later message does not decide where earlier ones go", asyn
   expect(unaddressed.queueBehindEarlier(second as unknown as OutgoingMail)).toBe(true)
   expect(unaddressed.ids).toEqual(['first', 'second'])
   expect(outbox.add).not.toHaveBeenCalled()
+})
+
+it('leaves the messages to the next leader once it has closed', async () => {
+  const { unaddressed, find, outbox, send } = openDuringOutage()
+  const user = Promise.withResolvers<never>()
+  find.mockReturnValueOnce(user.promise)
+  await send('first', 'ada')
+
+  unaddressed.close()
+  user.resolve({ id: 'the key of Ada', previousIds: [] } as never)
+  await vi.advanceTimersByTimeAsync(60_000)
+
+  expect(outbox.add).not.toHaveBeenCalled()
+  expect(find).toHaveBeenCalledOnce()
 })
 
 it('a withdrawn message makes room for another', async () => {

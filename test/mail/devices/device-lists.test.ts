@@ -2,7 +2,7 @@
 // removed still has her key, and can log in as Mallory.
 
 import { expect, it } from 'vitest'
-import { DeviceLists } from '../../../client/mail/device-lists.ts'
+import { DeviceLists } from '../../../client/mail/sending/device-lists.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { DeviceList } from '../../../protocol/mail/mailbox/devices.ts'
 

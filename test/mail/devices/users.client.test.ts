@@ -10,8 +10,8 @@ import type {
   ReadyRoom,
   ReadyWaypost,
 } from '../../../client/index.ts'
-import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
-import { openWithSealingKey } from '../../../client/mail/next-login.ts'
+import { openWithSealingKey } from '../../../client/mail/keys/next-login.ts'
+import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
