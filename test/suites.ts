@@ -118,7 +118,7 @@ const INTEGRATION = [
   'admin/recovery/backup.client',
   'attachments/attachments.client',
   'core/api/{compression,invalid-arguments,partysocket,passwords,room-cryptography}.client',
-  'core/identity/{identity-secret,storage}.client',
+  'core/identity/{identity-secret,storage,tab-lock}.client',
   'dht/{balancer,content}.client',
   'dht/mesh/departure.client',
   'documents/{attachment-attacks,log-and-storage}.client',

@@ -1,10 +1,8 @@
-// Stores the list of an identity's devices, called its *roster*. Each device has its own mailbox,
-// and the first of those keeps this list. protocol/mail/mailbox/device-roster.ts has the rules.
+// Stores an identity's roster, in the first of its mailboxes.
+// protocol/mail/mailbox/device-roster.ts has the rules. A removed device stays in the roster,
+// marked as removed, until a new device takes over its slot and its mailbox.
 //
-// A device's index in the roster is its *slot*, which determines its mailbox. A removed device
-// stays in the roster, marked as removed, until a new device takes over its slot and its mailbox.
-//
-// Each removed device also has a *tombstone*, which keeps it from enrolling again. Tombstones have
+// Each removed device also has a tombstone, which keeps it from enrolling again. Tombstones have
 // rows of their own, because in a list of limited length, later removals would push out an old
 // tombstone and so let its device back in.
 

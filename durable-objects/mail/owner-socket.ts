@@ -1,5 +1,5 @@
-// The WebSocket over which a mailbox's *owner*, one device, gets its envelopes (encrypted messages)
-// and acknowledges them. A mailbox has at most one such socket.
+// The WebSocket over which a mailbox's owner gets its envelopes and acknowledges them. A mailbox
+// has at most one such socket.
 
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import {

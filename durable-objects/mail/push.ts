@@ -1,6 +1,6 @@
 // Sends a Web Push notification, without any content, to wake a mailbox's owner. relay-mailbox.ts
-// calls `notify` when mail arrives while the owning device is offline. Each push starts a *quiet
-// period* in which no other is sent. The end of that period is stored in one row together with the
+// calls `notify` when mail arrives while the owning device is offline. Each push starts a quiet
+// period in which no other is sent. The end of that period is stored in one row together with the
 // device's push subscription.
 
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'

@@ -1,8 +1,4 @@
 // Stores the access rules and the prekeys of a mailbox's owner in SQLite.
-//
-// *Prekeys* are the public keys with which senders start sessions. A *publication* is one upload of
-// them, with a signed part for all senders and a batch of one-time prekeys. A *draw* is a sender's
-// request for one of those.
 
 import { desc, eq, gt, lt } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'

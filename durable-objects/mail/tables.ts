@@ -1,7 +1,7 @@
 // Opens the tables of a mailbox (schema.ts), and prepares the statements that run for every
 // envelope or connection.
 //
-// The mailbox's *event counts* (how many envelopes it has delivered, refused and so on) have no row
+// The mailbox's event counts (how many envelopes it has delivered, refused and so on) have no row
 // of their own, because Cloudflare bills for each row written. Removing an envelope costs a write
 // anyway, so we empty its row instead of deleting it, and store the counts there with that write.
 

@@ -1,9 +1,8 @@
 // The cumulative acknowledgement with which a device tells a sender what became of its messages.
 //
-// A sender's messages at one priority are numbered, and form a *sequence*. Each acknowledgement
-// gives the status of all of them, so a later one makes up for any that were lost. Consecutive
-// messages with the same status form one range, which keeps it small: ten thousand messages that
-// have all been handled take nine bytes.
+// Each acknowledgement gives the status of all messages of a sequence, so a later one makes up for
+// any that were lost. Consecutive messages with the same status form one range, which keeps it
+// small: ten thousand messages that have all been handled take nine bytes.
 
 import * as t from '../core/base/codec.ts'
 

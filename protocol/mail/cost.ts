@@ -4,9 +4,6 @@
 //
 // Cloudflare bills each row that is written or deleted, so a cost counts rows as well as bytes.
 // The row counts are allowances for the worst case, and one step can take several rows.
-//
-// *Prekeys* are the public keys to which senders encrypt a first message, and an *envelope* is one
-// encrypted message.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../core/edge/budget/limits.ts'

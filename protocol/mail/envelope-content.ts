@@ -1,6 +1,4 @@
 // Defines what an envelope contains once it is decrypted. README.md shows the layouts.
-//
-// A *sequence* is the numbered messages from one sender to one recipient at one priority.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'

@@ -1,8 +1,5 @@
-// The frames on the WebSocket over which an owner reads *envelopes* (encrypted messages) from its
-// mailbox. mailbox/README.md shows the bytes.
-//
-// A *prekey* is a public key that the owner leaves in its mailbox, so that senders can encrypt to
-// it while it is offline. Most are used only once.
+// The frames on the WebSocket over which an owner reads envelopes from its mailbox.
+// mailbox/README.md shows the bytes.
 
 import * as t from '../core/base/codec.ts'
 import { PRIORITIES } from '../core/base/priority-queue.ts'

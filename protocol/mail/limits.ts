@@ -1,9 +1,5 @@
 // Limits of mail for clients and edges: the sizes and lifetimes of envelopes, and how many keys a
-// client keeps.
-//
-// An *envelope* is an encrypted message, or one part of a large one. *Prekeys* are keys that a
-// mailbox's owner publishes so that others can start a session while it is offline. A sender adds
-// its *introduction*, which proves its identity, to every message until the recipient replies.
+// client keeps. crypto/README.md explains introductions and chains of keys.
 
 import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 
@@ -21,9 +17,9 @@ export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
 export const MAIL_PART_BYTES_MAX = 240 * KIB
 export const MAIL_PARTS_MAX = 4
 /**
- * A message lists the earlier messages (*predecessors*) that must arrive or expire before it is
+ * A message lists the earlier messages (predecessors) that must arrive or expire before it is
  * delivered. This is the maximum length of that list. It has more than one entry only if those
- * messages expire in a different order than they were sent (outbox/selection.ts).
+ * messages expire in a different order than they were sent (outbox/sequence.ts).
  */
 export const MAIL_PREDECESSORS_MAX = 16
 /**

@@ -1,8 +1,8 @@
 // Receives mail from the user's own mailbox, over a socket that reconnects by itself.
 //
-// The mailbox pushes *envelopes* (encrypted messages), and deletes each one when we acknowledge it.
-// The flow control *window* limits how many it sends ahead of our acknowledgements. We pass each
-// envelope to the listener, and count it as *held* until `ack` is called for it.
+// The mailbox pushes envelopes, and deletes each one when we acknowledge it. The flow control
+// window limits how many it sends ahead of our acknowledgements. We pass each envelope to the
+// listener, and count it as held until `ack` is called for it.
 //
 // On every new connection, the mailbox resends all envelopes that it still stores. If one of our
 // acknowledgements was lost, its envelope therefore arrives again, and we acknowledge it again.

@@ -1,8 +1,5 @@
-// The wire format of a *put*, the HTTP request with which a sender stores envelopes (encrypted
-// messages) in a mailbox. mailbox/README.md shows the bytes.
-//
-// Each envelope comes with a proof that its sender may write. A contact makes a MAC with an *access
-// key*, a secret that the mailbox's owner has given to it. Anyone else does a proof of work.
+// The wire format of a put, in which each envelope comes with a proof that its sender may write.
+// mailbox/README.md shows the bytes.
 
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/limits.ts'
 import * as t from '../core/base/codec.ts'

@@ -1,8 +1,8 @@
 // The upgrade request that opens a mailbox's WebSocket.
 //
-// The owner sends its `hello` frame and its *pass* (the token with which the edge has admitted it)
-// as subprotocols. The Worker checks that the pass belongs to the owner, and forwards the request
-// to the mailbox's Durable Object, with headers that clients cannot set.
+// The owner sends its `hello` frame and its pass as subprotocols. The Worker checks that the pass
+// belongs to the owner, and forwards the request to the mailbox's Durable Object, with headers that
+// clients cannot set.
 
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registry.ts'

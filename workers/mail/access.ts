@@ -1,8 +1,7 @@
 // Declares who may use the routes of a mailbox.
 //
-// A mailbox's id is the peer id of its owner. The owner authenticates with a *pass*, the credential
-// that proves that peer id. Senders need no pass, because each encrypted message carries either a
-// proof of work, or proof of an *access key* that the owner gives to its contacts.
+// A mailbox's id is the peer id of its owner, who proves it with a pass. Senders need no pass,
+// because each envelope carries a proof of its own.
 //
 // Each of the owner's devices has a mailbox of its own under that id. A request names the device in
 // its query, or else goes to the first device's mailbox.

@@ -1,8 +1,5 @@
-// Adds devices to an identity's *roster* (the list of its devices), replaces them and removes them.
-// The users feature offers these operations to clients.
-//
-// A device's index in the roster is its *slot*, and each slot has its own mailbox. The first
-// mailbox also stores the roster.
+// Adds devices to an identity's roster, replaces them and removes them. The users feature offers
+// these operations to clients.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'

@@ -1,6 +1,5 @@
-// HTTP routes for a mailbox's *envelopes*, the encrypted messages that it stores. Anyone can send
-// an envelope, in a request that is called a *put*, but only the owner can read and delete them.
-// Each of the owner's devices has its own mailbox.
+// HTTP routes for a mailbox's envelopes. Anyone can put one, but only the owner can read and delete
+// them.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import {

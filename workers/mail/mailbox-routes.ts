@@ -1,6 +1,5 @@
 // The routes for a mailbox's socket, for the list of its owner's devices, and for the rules that
-// say who may send to it. A sender that has one of the owner's *access keys* is a contact. Any
-// other sender is a *stranger*, and must do a proof of work.
+// say who may send to it.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'

@@ -1,10 +1,5 @@
-// The routes for *prekeys*, the public keys that a mailbox's owner publishes in advance, so that a
-// sender can encrypt a first message while the owner is offline.
-//
-// The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*: the signed
-// head of that publication, and perhaps a one-time prekey, which nobody else can draw.
-//
-// Each of the owner's devices has its own mailbox and prekeys, and the query names the device.
+// The routes with which an owner publishes its prekeys, and a sender draws a bundle. Each of the
+// owner's devices has its own prekeys, and the query names the device.
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'

@@ -135,7 +135,7 @@ export class MailboxApi {
   readonly #edge: EdgeAccess
   readonly #onUserDenied: (error: WaypostError) => void
   /**
-   * A request that names no device goes to the peer's *first* device. This says which one that is,
+   * A request that names no device goes to the peer's first device. This says which one that is,
    * according to the last list that we have fetched.
    */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)

@@ -1,8 +1,7 @@
 // Tells senders what has become of their messages, for the inbox machine.
 //
-// One acknowledgement covers a whole *sequence*, the numbered messages from one sender at one
-// priority. So each sequence has at most one pending. It waits a moment for further changes,
-// is then put into the sender's mailbox, and is retried with backoff.
+// Each sequence has at most one pending acknowledgement. It waits a moment for further changes, is
+// then put into the sender's mailbox, and is retried with backoff.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import { HOUR_MS, NEVER } from '../../core/base/units.ts'

@@ -1,12 +1,9 @@
 // The receiver's half of the mail protocol. It puts messages in order, drops duplicates and hands
 // the messages to the application. The host decrypts what arrives, and stores the machine's state.
 //
-// A *sequence* is the numbered messages from one sender at one priority. Its `ranges` record the
-// status of each number so far: skipped, delivered to this device, handled or refused. A large
-// message arrives in parts, and a part is *held* while it waits for the others or for an earlier
-// message. The message is then *accepted*, and queued for the application.
-//
-// Names that end in `DateMs`, and `expiresAtMs`, are wall-clock times. Other times are monotonic.
+// A sequence's `ranges` record the status of each number so far: skipped, delivered to this device,
+// handled or refused. A part is held while it waits for the others or for an earlier message. The
+// message is then accepted, and queued for the application.
 //
 // Invariants
 // 1. A sequence's messages are accepted at most once, and in the order of their numbers.

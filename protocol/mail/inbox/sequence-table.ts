@@ -1,6 +1,5 @@
-// The inbox's records of what it has received. It has one for each *sequence*, which is the
-// numbered messages from one sender at one priority. Anybody can start a sequence, so the table is
-// bounded. If we have to forget a sequence, its unacknowledged messages may be delivered twice.
+// The inbox's record of each sequence. Anybody can start a sequence, so the table is bounded. If we
+// have to forget one, its unacknowledged messages may be delivered twice.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'

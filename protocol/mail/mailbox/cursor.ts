@@ -1,14 +1,13 @@
 // A read position in a mailbox: the last envelope read at each of the four priorities, and the
 // state that decides which priority is next.
 //
-// Each priority has a *lead*. Reading an envelope adds 1, 2, 4 or 8 to it, from the most urgent
+// Each priority has a lead. Reading an envelope adds 1, 2, 4 or 8 to it, from the most urgent
 // priority to the least, and the priority with the lowest lead goes next. The leads are part of the
 // position, or a client that reads one envelope at a time would get only the most urgent ones.
 // For example, if only `critical` and `low` envelopes wait, eight `critical` ones are read for each
 // `low` one.
 //
-// Clients receive a position as a *cursor*, together with a random number that changes whenever the
-// mailbox restarts, its *incarnation*. A cursor with an old incarnation reads from the beginning.
+// Clients receive a position as a cursor. One with an old incarnation reads from the beginning.
 //
 //   cursor     incarnation (6 bytes) ‖ position (28 bytes)
 //   position   4 × (seq (6 bytes) ‖ lead (1 byte)), most urgent priority first

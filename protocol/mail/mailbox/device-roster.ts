@@ -1,11 +1,10 @@
-// Decides which devices of an identity have a mailbox. The list of these devices is the *roster*.
-// The functions here are pure: they return a new roster and store nothing. Decision 12
-// (in docs/decisions) explains the design.
+// Decides which devices of an identity have a mailbox. The functions here are pure: they return a
+// new roster and store nothing. Decision 12 (in docs/decisions) explains the design.
 //
-// An identity has a few *slots*, each with one mailbox. A device can lose its slot in two ways. It
-// is *replaced* when a new device needs the slot, and may enrol again like any new device. It is
-// *removed* by the user, and is refused until the user logs in there again. The code that stores
-// the roster (durable-objects/mail/device-registry.ts) does that refusing.
+// A device can lose its slot in two ways. It is replaced when a new device needs the slot, and may
+// enrol again like any new device. Or it is removed by the user, and is refused until the user logs
+// in there again. The code that stores the roster (durable-objects/mail/device-registry.ts) does
+// that refusing.
 //
 // Invariants
 // 1. A device that is online is never replaced.

@@ -1,6 +1,4 @@
-// The types for the list of an identity's devices, which is called its *roster*. A device's index
-// in the roster is its *slot*, and each slot has its own mailbox. The mailbox in slot 0 also stores
-// the roster.
+// The types for an identity's roster, and for the device list that senders get from it.
 
 import { MAIL_PREKEY_MS } from '../limits.ts'
 

@@ -1,8 +1,4 @@
 // Limits of a mailbox and of its owner's socket.
-//
-// A *put* is a sender's request to store an envelope (an encrypted message). A *draw* is its
-// request for a one-time prekey, which is a key that the owner has published for starting one
-// session. The owner publishes its prekeys in batches.
 
 import { KIB, MIB } from '../../core/base/units.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_PREKEY_MS } from '../limits.ts'

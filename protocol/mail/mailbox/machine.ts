@@ -1,13 +1,7 @@
-// Decides which envelopes (encrypted messages) a mailbox stores, when it pushes them to the owner,
-// and when it deletes them. The host is durable-objects/mail/envelope-queue.ts. The Durable Object
-// verifies that a sender may write before the machine sees the request.
-//
-// A *put* is a sender's request to store an envelope. Only an envelope's metadata, its *entry*,
-// stays in memory. Each envelope gets the next sequence number (`seq`), and a *read position* has
-// the last number that the owner has read at each priority.
-//
-// A *cursor* lets the owner resume reading. It holds a read position and the machine's
-// *incarnation*, a random number that makes the cursor invalid after a restart.
+// Decides which envelopes a mailbox stores, when it pushes them to the owner, and when it deletes
+// them. The host is durable-objects/mail/envelope-queue.ts. The Durable Object verifies that a
+// sender may write before the machine sees the request. Only an envelope's metadata, its entry,
+// stays in memory.
 //
 // Invariants
 // 1. A put succeeds only if its envelope is stored, or was stored earlier and has since been

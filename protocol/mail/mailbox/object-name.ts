@@ -1,7 +1,7 @@
 // The names of the Durable Objects that hold mailboxes: `network/owner` or `network/owner#slot`.
 //
-// Each of an identity's devices has a numbered *slot* with its own mailbox. The number is left out
-// for slot 0. An object learns its network and its owner by reading its own name.
+// The number is left out for slot 0. An object learns its network and its owner by reading its own
+// name.
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'

@@ -1,8 +1,4 @@
 // The types for what an owner keeps in its mailbox: the rules for who may write, and its prekeys.
-//
-// *Prekeys* are the public keys with which senders start encrypted sessions. The owner uploads them
-// as a *publication*, which has a signed part (`head`) that all senders get, and a batch of
-// one-time prekeys. A sender can *draw* one of those, which nobody else then gets.
 
 /**
  * Stores an owner's access rules and prekeys. Every method either succeeds completely, or throws

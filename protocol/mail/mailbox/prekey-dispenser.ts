@@ -1,7 +1,4 @@
-// Hands out the *prekeys* of a mailbox's owner, with which senders start an encrypted session. The
-// owner uploads them as a *publication*: a *head* with the signed prekey, which every sender gets,
-// and a batch of one-time prekeys, each of which is handed out once. Claiming one is called a
-// *draw*.
+// Hands out the prekeys of a mailbox's owner.
 //
 // Three limits keep one sender from using up the one-time prekeys. Each network address has an
 // allowance. Once the free draws are gone, every draw needs a proof of work. An overall rate limit

@@ -1,8 +1,4 @@
-// Checks the size and the lifetime of an envelope that a sender wants to *put* into a mailbox, and
-// enforces the senders' rate limits.
-//
-// A *stranger* is a sender without the owner's access key, and its *source* is a number that stands
-// for its network address.
+// Checks the size and the lifetime of a put's envelope, and enforces the senders' rate limits.
 
 import { FULL_BUCKET, take } from '../../core/base/token-bucket.ts'
 import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'

@@ -1,8 +1,5 @@
 // Divides a mailbox's space, so that neither unimportant mail nor strangers can fill all of it.
 // Stored envelopes are never evicted to make room, because their senders have had a confirmation.
-//
-// A *stranger* is a sender without the owner's access key, and its *source* is a number that stands
-// for its network address.
 
 import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { KIB } from '../../core/base/units.ts'

@@ -1,7 +1,4 @@
 // The inputs and effects of the mailbox machine, and the store that it uses.
-//
-// A mailbox holds *envelopes* (encrypted messages) for its *owner*, which is one device. A *put* is
-// a sender's request to store an envelope.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'
