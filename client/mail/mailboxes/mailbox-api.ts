@@ -286,7 +286,9 @@ export class MailboxApi {
     return puts
   }
 
-  /** Returns a refusal if we need a challenge and cannot get one. `digest` is the envelope's hash. */
+  /**
+   * Returns a refusal if we need a challenge and cannot get one. `digest` is the envelope's hash.
+   */
   async #prove(
     mailbox: DeviceAddress,
     accessKey: Uint8Array | undefined,

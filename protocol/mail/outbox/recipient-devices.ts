@@ -287,14 +287,16 @@ export class RecipientDevices {
     const { listedThrough } = this.list.record
 
     for (const key of this.ackKeys.filter(({ isRetired }) => !isRetired)) {
-      // The device was removed at some time since we last checked the list. An old key may therefore
-      // confirm only the messages from before that check, and those that its device has acknowledged.
+      // The device was removed at some time since we last checked the list. An old key may
+      // therefore confirm only the messages from before that check, and those that its device has
+      // acknowledged.
       const device = this.#devices.get(key.device)
       const trustedThrough = Math.max(listedThrough, device?.acknowledgedThrough ?? 0)
       key.confirmsThrough = Math.min(key.confirmsThrough, trustedThrough)
       key.isRetired = true
 
-      // If a device can no longer confirm all that we have mailed it, we resend that with a new key.
+      // If a device can no longer confirm all that we have mailed it, we resend that with a new
+      // key.
       if (
         device !== undefined &&
         device !== removed &&
