@@ -1,8 +1,5 @@
-// Adds devices to an identity's *roster* (the list of its devices), replaces them and removes them.
-// The users feature offers these operations to clients.
-//
-// A device's index in the roster is its *slot*, and each slot has its own mailbox. The first
-// mailbox also stores the roster.
+// Adds devices to an identity's roster, replaces them and removes them. The users feature offers
+// these operations to clients.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
@@ -20,8 +17,8 @@ import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
-import { getFirstMailbox, getMailboxInSlot, getOwner } from './find-mailbox.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+import type { MailboxStub } from './mailbox-objects.ts'
+import { getFirstMailbox, getMailboxInSlot, getOwner } from './mailbox-objects.ts'
 
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })

@@ -1,10 +1,5 @@
-// The routes for *prekeys*, the public keys that a mailbox's owner publishes in advance, so that a
-// sender can encrypt a first message while the owner is offline.
-//
-// The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*: the signed
-// head of that publication, and perhaps a one-time prekey, which nobody else can draw.
-//
-// Each of the owner's devices has its own mailbox and prekeys, and the query names the device.
+// The routes with which an owner publishes its prekeys, and a sender draws a bundle. Each of the
+// owner's devices has its own prekeys, and the query names the device.
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
@@ -33,8 +28,8 @@ import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './find-mailbox.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+import type { MailboxStub } from './mailbox-objects.ts'
+import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './mailbox-objects.ts'
 
 const DrawnPrekeys = s.object(
   {

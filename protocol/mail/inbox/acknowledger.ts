@@ -1,17 +1,16 @@
 // Tells senders what has become of their messages, for the inbox machine.
 //
-// One acknowledgement covers a whole *sequence*, the numbered messages from one sender at one
-// priority. So each sequence has at most one pending. It waits a moment for further changes,
-// is then put into the sender's mailbox, and is retried with backoff.
+// Each sequence has at most one pending acknowledgement. It waits a moment for further changes, is
+// then put into the sender's mailbox, and is retried with backoff.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import { lastNumber } from '../acknowledgement.ts'
 import { MAIL_ACK_DELAY_MS } from '../limits.ts'
 import { type HeldParts, missingPredecessors } from './held-parts.ts'
-import { sequenceKey } from './record-keys.ts'
 import type { SequenceTable } from './sequence-table.ts'
 import type { AckAttemptEnded, InboxEffect, InboxSequence } from './types.ts'
+import { sequenceKey } from './types.ts'
 
 const ACK_RETRY_MAX_MS = HOUR_MS
 

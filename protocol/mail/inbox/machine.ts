@@ -1,12 +1,9 @@
 // The receiver's half of the mail protocol. It puts messages in order, drops duplicates and hands
 // the messages to the application. The host decrypts what arrives, and stores the machine's state.
 //
-// A *sequence* is the numbered messages from one sender at one priority. Its `ranges` record the
-// status of each number so far: skipped, delivered to this device, handled or refused. A large
-// message arrives in parts, and a part is *held* while it waits for the others or for an earlier
-// message. The message is then *accepted*, and queued for the application.
-//
-// Names that end in `DateMs`, and `expiresAtMs`, are wall-clock times. Other times are monotonic.
+// A sequence's `ranges` record the status of each number so far: skipped, delivered to this device,
+// handled or refused. A part is held while it waits for the others or for an earlier message. The
+// message is then accepted, and queued for the application.
 //
 // Invariants
 // 1. A sequence's messages are accepted at most once, and in the order of their numbers.
@@ -19,9 +16,8 @@ import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
 import { Acknowledger, saveSequence } from './acknowledger.ts'
-import { inboxShare } from './capacity.ts'
+import { inboxShare, UnclaimedMessages } from './capacity.ts'
 import { type AssembledMessage, HeldParts, missingPredecessors } from './held-parts.ts'
-import { messageKey, partKey, sequenceKey } from './record-keys.ts'
 import { SequenceTable } from './sequence-table.ts'
 import type {
   Arrival,
@@ -32,7 +28,7 @@ import type {
   InboxSequence,
   StoredInbox,
 } from './types.ts'
-import { UnclaimedMessages } from './unclaimed-messages.ts'
+import { messageKey, partKey, sequenceKey } from './types.ts'
 
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64
