@@ -64,7 +64,10 @@ export class LocalDocument implements ContentView {
   /** Passes an edit on to others. Returns the time if it has reached the other clients live. */
   shareEdit = (_update: Uint8Array): number | undefined => undefined
 
-  onFilesChange = (): void => {}
+  /** Until a replica reads the queue of files, we assume that there are some. */
+  onFilesChange = (): void => {
+    this.hasQueuedFiles = true
+  }
 
   /** Called at the application's first edit after `close`, which is not saved. */
   onLostEdit = (): void => {}

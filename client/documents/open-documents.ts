@@ -11,6 +11,7 @@ import type { BackgroundInput } from '../../protocol/documents/background-sync.t
 import { DOCUMENT_KEEP_ALIVE_MS } from '../../protocol/documents/limits.ts'
 import type { DocumentProblem } from '../../protocol/documents/problems.ts'
 import {
+  BOOKKEEPING_MARK,
   type CallOptions,
   documentIdInKey,
   type EdgeAccess,
@@ -82,7 +83,8 @@ export class OpenDocuments {
     extendCore(host, {
       flush: async () => {
         this.#flush()
-        if (this.#usesBackgroundSync || (await this.findStrandedWork()).size > 0) {
+        const hasWork = this.#usesBackgroundSync || (await this.findStrandedWork()).size > 0
+        if (hasWork && host.self.isPersistent) {
           await (await this.#loadBackgroundSync()).runRound({ isRefresh: false })
         }
       },
@@ -256,7 +258,7 @@ export class OpenDocuments {
 
     replica.signal.addEventListener('abort', () => {
       noteOpening()
-      if (local.saved !== 'edge' && !local.hasEditsAtRisk) {
+      if (!replica.hasNothingToUpload && !local.hasEditsAtRisk) {
         // A room's document has not started the schedule, which ignores requests until it runs.
         this.syncInBackground({ kind: 'used' })
         this.syncInBackground({ kind: 'closedWithUnsentEdits' })
@@ -366,7 +368,7 @@ export class OpenDocuments {
     const uploadingIds = locals.filter((local) => local.hasQueuedFiles).map(({ copy }) => copy.id)
 
     const stranded = [
-      ...edits.filter(([key]) => !sentKeys.has(key)),
+      ...edits.filter(([key]) => !sentKeys.has(key) && !key.includes(BOOKKEEPING_MARK)),
       ...files.filter(([key]) => !uploadingIds.includes(documentIdInKey(key))),
     ]
 

@@ -375,8 +375,11 @@ export class Replica {
   }
 
   readonly #addPendingEditsTo = (edits: Coverage): void => {
-    for (const { coverage } of this.local.copy.pending) {
-      edits.add(coverage)
+    for (const { coverage, isOwn } of this.local.copy.pending) {
+      // A reader could wait for ever for others' edits, because it cannot append them itself.
+      if (isOwn || this.members.role !== 'read') {
+        edits.add(coverage)
+      }
     }
   }
 
@@ -428,8 +431,11 @@ export class Replica {
 
   /** True if the edge has everything, except for files that it has refused. */
   get hasNothingToUpload(): boolean {
-    const hasOnlyRefusedFiles = this.local.copy.pending.size === 0 && this.files?.areAllRefused
-    return this.local.saved === 'edge' || hasOnlyRefusedFiles === true
+    const { copy, saved, hasUnsentEdits, hasQueuedFiles } = this.local
+    const hasEdits = this.members.role === 'read' ? hasUnsentEdits : copy.pending.size > 0
+    const hasFiles = hasQueuedFiles && !this.files?.areAllRefused
+
+    return saved === 'edge' || !(hasEdits || hasFiles || copy.isFrozen)
   }
 
   get isClosing(): boolean {

@@ -1099,7 +1099,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return undefined
     }
     if (writeAccess === 'read-only') {
-      return writeAccess
+      return [...this.#copy.pending].some(({ isOwn }) => isOwn) ? writeAccess : undefined
     }
 
     return this.#schedule.allowances.isRepairPaused(this.#nowMs) ? 'quota' : this.#writeProblem

@@ -75,7 +75,7 @@ export interface ContentView {
     readonly rows: readonly LogRow[]
     readonly position: LogPosition
     readonly checkpointSeq: number
-    readonly pending: ReadonlySet<WaitingEdit>
+    readonly pending: ReadonlySet<WaitingEdit & { readonly isOwn: boolean }>
 
     /** Why the last write to the device's storage has failed, if it has. */
     readonly failure: Error | undefined

@@ -563,11 +563,7 @@ class Schedule {
       return this.#settle(user, false)
     }
 
-    // A reader that has content which the log has lost cannot upload it, and reports `read-only`.
-    const isLogReliable = this.#edgeKind === 'honest' && this.#counts.falseCheckpoints === 0
-    if (code === 'read-only' && document.role === 'read' && !isLogReliable) {
-      await this.#scene.team.advance(SECOND)
-    } else if (code !== 'none') {
+    if (code !== 'none') {
       throw new Error(`${user.device.name} cannot sync: ${code} (the edge is ${this.#edgeKind})`)
     }
 

@@ -17,7 +17,7 @@ import { isInNextEntry, type WaitingEdit } from '../../../protocol/documents/app
 import { LOG_START, type LogPosition } from '../../../protocol/documents/entry-bodies.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../../protocol/documents/limits.ts'
 import type { LogRow } from '../../../protocol/documents/sync-types.ts'
-import type { Storage } from '../../core/index.ts'
+import { BOOKKEEPING_MARK, type Storage } from '../../core/index.ts'
 import { type Changes, type StorageEntry, WriteBuffer } from '../../core/internals.ts'
 import type { Role } from '../api.ts'
 import { findHarmfulUpdates, mergeInHalves } from '../yjs.ts'
@@ -98,6 +98,12 @@ export interface UpdateOrigin extends Omit<WaitingEdit, 'update'> {
   isUnrelated?: boolean
 }
 
+/**
+ * A reader keeps content that the log has lost, but cannot append it. So it is not the reader's own
+ * work, and its key has `BOOKKEEPING_MARK`, which keeps `signOut()` from waiting for it.
+ */
+const KEPT_BY_READER: UpdateOrigin = { adoptAtMs: 0, isUnrelated: true }
+
 export interface PendingUpdate extends WaitingEdit, UpdateOrigin {
   readonly coverage: Coverage
 
@@ -156,7 +162,8 @@ export class StoredCopy {
       if (coverage === undefined || this.coverage.contains(coverage)) {
         this.#writes.set(key, undefined)
       } else {
-        this.pending.add({ update, coverage, key, isOwn: true })
+        const isKept = content.role === 'read' && key.includes(BOOKKEEPING_MARK)
+        this.pending.add({ update, coverage, key, isOwn: !isKept, ...(isKept && KEPT_BY_READER) })
       }
     }
 
@@ -236,10 +243,12 @@ export class StoredCopy {
 
   /** Deletes these rows from storage. Returns how many of their bytes have become pending. */
   #moveToPending(rows: readonly LogRow[]): number {
+    const origin = this.#role === 'read' ? KEPT_BY_READER : {}
+
     let bytes = 0
     for (const row of rows) {
       this.#writes.set(this.#rowKey(row), undefined)
-      bytes += this.addPending(row.update) ? row.update.length : 0
+      bytes += this.addPending(row.update, origin) ? row.update.length : 0
     }
 
     return bytes
@@ -283,7 +292,8 @@ export class StoredCopy {
   }
 
   #savePending(pending: Omit<PendingUpdate, 'key'>): void {
-    const key = this.#pendingPrefix && this.#pendingPrefix + this.#addedCount
+    const mark = this.#role === 'read' && !pending.isOwn ? BOOKKEEPING_MARK : ''
+    const key = this.#pendingPrefix && this.#pendingPrefix + mark + this.#addedCount
     this.#addedCount += 1
     this.pending.add({ ...pending, key })
 
