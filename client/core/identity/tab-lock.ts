@@ -12,8 +12,14 @@ import {
 } from '../../../protocol/core/identity/tab-lock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { openTabChannel } from '../base/platform.ts'
-import type { FeatureHost } from '../host/feature-host.ts'
-import type { ProcessSignal } from './storage.ts'
+import type { ProcessSignal, Storage } from './storage.ts'
+
+/** The part of a feature's host that the lock needs. */
+interface TabLockHost {
+  readonly storage: Storage
+  readonly self: { readonly id: string; readonly network: string }
+  readonly report: { failure(activity: string): (problem: unknown) => void }
+}
 
 export interface TabLockListener {
   /** This tab holds the lock until `term` aborts. A rejection counts as a failure of the lock. */
@@ -26,7 +32,7 @@ export interface TabLockListener {
 
 /** Requests the lock, and does so again whenever this tab loses it, until `close` is called. */
 export class TabLock {
-  readonly #host: FeatureHost
+  readonly #host: TabLockHost
   readonly #name: string
   readonly #listener: TabLockListener
   readonly #runner = new MachineRunner<TabLockInput, TabLockEffect>(
@@ -38,7 +44,7 @@ export class TabLock {
   /** Aborting this releases the lock, or withdraws the pending request for it. */
   #term: AbortController | undefined
 
-  constructor(host: FeatureHost, name: string, listener: TabLockListener) {
+  constructor(host: TabLockHost, name: string, listener: TabLockListener) {
     this.#host = host
     this.#name = name
     this.#listener = listener
@@ -140,7 +146,7 @@ export class TabLock {
  * and when this tab loses the lock.
  */
 export async function withTabLock<Result>(
-  host: FeatureHost,
+  host: TabLockHost,
   name: string,
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<Result>,
@@ -176,7 +182,7 @@ export async function withTabLock<Result>(
 }
 
 /** A BroadcastChannel does not reach other processes, so Node uses the storage's signals. */
-function openSignal(host: FeatureHost, name: string, onSignal: () => void): ProcessSignal {
+function openSignal(host: TabLockHost, name: string, onSignal: () => void): ProcessSignal {
   const { self, storage } = host
   if (storage.processes !== undefined) {
     return storage.processes.openSignal(`${self.network} ${name}`, onSignal)
