@@ -1,6 +1,5 @@
 // Compares the same small chat written with Waypost, PeerJS, Trystero and PartyKit (see pages/).
 
-import type { Page } from 'playwright-core'
 import {
   type Benchmark,
   byName,

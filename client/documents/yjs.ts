@@ -203,7 +203,7 @@ export function wouldDamageDoc(updates: readonly Uint8Array[]): boolean {
 }
 
 /** Returns false if an update is harmful. The caller must then throw `scratchDoc` away. */
-function tryUpdates(scratchDoc: Y.Doc, updates: readonly Uint8Array[]): boolean {
+export function tryUpdates(scratchDoc: Y.Doc, updates: readonly Uint8Array[]): boolean {
   let isTooDeep = false
 
   // Yjs collects the deleted items right after this event, and their depth is then lost.

@@ -1,17 +1,16 @@
 // Tests members who try to evade their removal or demotion, and strangers who try to block a user,
 // with a real closed edge.
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import type { DocumentAccess } from '../../client/documents/access-types.ts'
+import type { DocumentAccess } from '../../client/documents/access.ts'
 import {
   listDocuments,
   openPrivateDocument,
   type PrivateDocument,
 } from '../../client/documents/index.ts'
 import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
-import { LogConnection } from '../../client/documents/log-connection.ts'
-import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { LogConnection } from '../../client/documents/log/connection.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { replaceIdentity } from '../../client/users.ts'
 import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
@@ -53,9 +52,9 @@ async function moveAway(
 ): Promise<DocumentAccess> {
   const host = getFeatureHost(waypost, 'documents')
   const access = { id, self: await memberKeys(host.suite, host.suite.random(32)), former: [former] }
-  const replica = await OpenDocuments.of(host).load(access, { doc: new Y.Doc(), schema: 0 })
-  replica.logSync.connect()
-  await expect.poll(() => replica.membership.slot).toBeDefined()
+  const replica = await getOpenDocuments(host.waypost).load(access)
+  replica.dispatch({ kind: 'connect' })
+  await expect.poll(() => replica.members.slot).toBeDefined()
   await replica.close()
 
   return access
@@ -64,13 +63,13 @@ async function moveAway(
 /** Holds the next `remove` entry back until the attacker has made its move. */
 function beforeRemoval(attack: () => Promise<unknown>): void {
   const spy = vi.spyOn(LogConnection.prototype, 'append')
-  spy.mockImplementation(async function (this: LogConnection, entry, ...rest) {
-    if (entry.kind === 'remove') {
+  spy.mockImplementation(async function (this: LogConnection, upload, ...rest) {
+    if (upload.entry.kind === 'remove') {
       spy.mockRestore()
       await attack()
     }
 
-    return append.call(this, entry, ...rest)
+    return append.call(this, upload, ...rest)
   })
 }
 
@@ -136,14 +135,14 @@ it('replaceIdentity lists a document whose rotation the edge has refused, and no
   let refused: LogConnection | undefined
   vi.spyOn(LogConnection.prototype, 'append').mockImplementation(async function (
     this: LogConnection,
-    entry,
+    upload,
     ...rest
   ) {
-    if (entry.kind === 'remove') {
+    if (upload.entry.kind === 'remove') {
       refused ??= this
     }
 
-    return this === refused ? 'not-allowed' : append.call(this, entry, ...rest)
+    return this === refused ? 'not-allowed' : append.call(this, upload, ...rest)
   })
 
   const urls = documents.map(({ url }) => url)
@@ -154,10 +153,10 @@ it('a share that cannot be moved does not block replaceIdentity', async () => {
   const { mallory, spec } = await setUp('admin')
   vi.spyOn(LogConnection.prototype, 'append').mockImplementation(async function (
     this: LogConnection,
-    entry,
+    upload,
     ...rest
   ) {
-    return entry.kind === 'replace' ? 'quota' : append.call(this, entry, ...rest)
+    return upload.entry.kind === 'replace' ? 'quota' : append.call(this, upload, ...rest)
   })
 
   expect((await replace(mallory)).lost).toEqual([spec.url])
@@ -170,7 +169,7 @@ it('a share that has moved to a new identity is not synced until the user opens 
   await replace(mallory)
   const phone = await open(who.userId, 2, { version: 2 })
   const host = getFeatureHost(phone, 'documents')
-  await syncClosedDocuments(OpenDocuments.of(host), { isRefresh: true })
+  await syncClosedDocuments(getOpenDocuments(host.waypost), { isRefresh: true })
   expect(await host.storage.list(`roster/${spec.id}/`)).toEqual([])
   expect(await listDocuments(phone)).toMatchObject([{ id: spec.id, openedAt: undefined }])
   await shows(await openPrivateDocument(phone, spec.url).ready, 'large')

@@ -15,7 +15,7 @@ import {
   type SharedDocument,
 } from '../../client/documents/index.ts'
 import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
-import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
@@ -138,7 +138,7 @@ it('background sync uploads the edits of closed documents, and downloads them to
   await first.close()
   await edge.up()
   const sync = (waypost: ReadyWaypost) =>
-    syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { isRefresh: true })
+    syncClosedDocuments(getOpenDocuments(waypost), { isRefresh: true })
   await sync(await client('ada'))
   const identities = identitiesIn(directory)
   await identities.import(

@@ -6,15 +6,13 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import * as Y from 'yjs'
-import { getFeatureHost } from '../../client/core/index.ts'
-import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import {
   openDocument,
   openPrivateDocument,
   type SharedDocument,
 } from '../../client/documents/index.ts'
-import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
+import { SyncMachine } from '../../protocol/documents/sync-machine.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { accessOf, body, saved, shows, synced, text } from './helpers.ts'
@@ -83,7 +81,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   await append(ada, ', by Ada')
 
   // Without a checkpoint, the large edit stays in the log.
-  using _ = vi.spyOn(CheckpointWriter.prototype, 'write').mockResolvedValue()
+  using _ = vi.spyOn(SyncMachine.prototype, 'wantsCheckpoint', 'get').mockReturnValue(false)
   await append(ada, '.'.repeat(200_000))
   expect(await runReader(link)).toEqual({
     roster: 7,
@@ -124,13 +122,11 @@ it('the independent reader follows a writer who has replaced its key', async () 
     ...(await accessOf(next, ada.url)),
     former: [(await accessOf(old, ada.url)).self],
   }
-  const documents = OpenDocuments.of(getFeatureHost(next, 'documents'))
-  const moved = await documents.connect(
-    access,
-    await documents.load(access, { doc: new Y.Doc(), schema: 0 }),
-  )
+  const documents = getOpenDocuments(next)
+  const moved = await documents.load(access)
+  await documents.connect(moved)
   body(moved).insert(3, ', new')
-  await expect.poll(() => moved.saved).toBe('edge')
+  await expect.poll(() => moved.local.saved).toBe('edge')
   expect(await runReader(await ada.members.invite('read'))).toMatchObject({
     roster: 7,
     body: 'old, new',

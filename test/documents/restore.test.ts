@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { restoringUpdate } from '../../client/documents/restore.ts'
+import { restoringUpdate } from '../../client/documents/yjs.ts'
 
 function copy(source: Y.Doc): Y.Doc {
   const doc = new Y.Doc()

@@ -12,7 +12,7 @@ import {
   watchDocuments,
 } from '../../client/documents/index.ts'
 import { syncClosedDocuments } from '../../client/documents/list/background-sync.ts'
-import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
@@ -35,7 +35,7 @@ const roles = ({ members }: PrivateDocument) =>
   members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
 const backgroundSync = (waypost: ReadyWaypost) =>
-  syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { isRefresh: true })
+  syncClosedDocuments(getOpenDocuments(waypost), { isRefresh: true })
 const initial = (doc: Doc) => body({ doc }).insert(0, 'plan')
 
 function watched(waypost: ReadyWaypost) {

@@ -107,7 +107,7 @@ function createHost(memberChanges: object = {}) {
       }
     },
 
-    receive(kind: DocumentFrame['kind'], number = 0, payload = NO_BYTES): void {
+    receive(kind: DocumentFrame['kind'], number = 0, payload: Uint8Array = NO_BYTES): void {
       host.dispatch({ kind: 'frame', frame: { kind, number, payload } })
     },
 

@@ -2,11 +2,10 @@
 // rules between peers.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { derivePrivateAccess } from '../../client/documents/document-access.ts'
+import { derivePrivateAccess } from '../../client/documents/access.ts'
 import { openPrivateDocument } from '../../client/documents/index.ts'
-import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
@@ -73,14 +72,12 @@ it('lets the server grant one document, make it read-only and revoke it while an
 it("admits a restricted user to their own catalogue, but not to another user's", async () => {
   const restricted = withAccess({ documents: [], readOnly: ['*'] })
   const host = getFeatureHost(await client(restricted), 'documents')
-  const documents = OpenDocuments.of(host)
+  const documents = getOpenDocuments(host.waypost)
   const access = await derivePrivateAccess(host, 'catalogue')
-  const catalogue = await documents.connect(
-    access,
-    await documents.load(access, { doc: new Y.Doc(), schema: 0 }),
-  )
+  const catalogue = await documents.load(access)
+  await documents.connect(catalogue)
   body(catalogue).insert(0, 'listed')
-  await saved(catalogue)
+  await catalogue.sync()
   expect(catalogue.id).toBe(
     toBase64url(await documentId(host.suite.hash, host.self.bytes, CATALOGUE_SALT)),
   )

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { applyUpdates, mergeLog, tryUpdates } from '../../client/documents/updates.ts'
+import { applyUpdates, mergeLog, tryUpdates } from '../../client/documents/yjs.ts'
 import { Random } from '../faults/payloads.ts'
 
 const WRITERS = 4

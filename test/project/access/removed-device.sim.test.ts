@@ -195,13 +195,9 @@ async function signRemoval(url: string) {
   return thief.run(async (waypost) => {
     const host = sdk.getFeatureHost(waypost, 'documents')
     const access = await sdk.deriveMemberAccess(host, sdk.parseUrl(url) as never)
-    const replica = await sdk.OpenDocuments.of(host).load(access, {
-      doc: new sdk.Y.Doc(),
-      schema: 0,
-    })
-    await replica.logSync.idle
-    const { roster, changes } = replica.membership
-    const entry = await changes.remove(roster.slots[1]?.id as Uint8Array, 0)
+    const replica = await sdk.getOpenDocuments(host.waypost).load(access)
+    const changes = await replica.loadRosterChanges()
+    const entry = await changes.remove(replica.members.roster.slots[1]?.id as Uint8Array)
 
     return { access, entry: encodeLogEntry(entry as LogEntry) }
   })
@@ -215,14 +211,14 @@ it("does not let the thief use the owner's keys from an account of its own", asy
 
   const mallory = await team.device('mallory').open()
   const replica = await mallory.run(async (waypost) => {
-    const documents = team.sdk.OpenDocuments.of(team.sdk.getFeatureHost(waypost, 'documents'))
-    const loaded = await documents.load(access, { doc: new team.sdk.Y.Doc(), schema: 0 })
-    loaded.logSync.connect()
+    const documents = team.sdk.getOpenDocuments(waypost)
+    const loaded = await documents.load(access)
+    loaded.connect()
 
     return loaded
   })
 
-  await team.until(() => replica.logSync.problem === 'refused' || replica.logSync.isSynced)
+  await team.until(() => replica.status.problem === 'refused' || replica.status.isSynced)
   expect(replica.doc.getText().toString()).toBe('')
 
   // A member's client uploads an entry that it took from a peer while it was offline.
@@ -230,12 +226,9 @@ it("does not let the thief use the owner's keys from an account of its own", asy
   await bob.run(async (waypost) => {
     const host = team.sdk.getFeatureHost(waypost, 'documents')
     const own = await team.sdk.deriveMemberAccess(host, team.sdk.parseUrl(board.url) as never)
-    const relay = await team.sdk.OpenDocuments.of(host).load(own, {
-      doc: new team.sdk.Y.Doc(),
-      schema: 0,
-    })
-    await relay.membership.add([entry])
-    relay.logSync.connect()
+    const relay = await team.sdk.getOpenDocuments(host.waypost).load(own)
+    await relay.members.add([entry])
+    relay.connect()
   })
 
   await team.advance(SETTLE_MS)
@@ -251,14 +244,14 @@ it("does not let the thief keep a socket by renewing it with another account's t
   const token = () => team.token({ userId })
   const throwaway = await thief.device.open({ identity: undefined, token })
   const replica = await throwaway.run(async (waypost) => {
-    const documents = sdk.OpenDocuments.of(sdk.getFeatureHost(waypost, 'documents'))
-    const loaded = await documents.load(access, { doc: new sdk.Y.Doc(), schema: 0 })
-    loaded.logSync.connect()
+    const documents = sdk.getOpenDocuments(waypost)
+    const loaded = await documents.load(access)
+    loaded.connect()
 
     return loaded
   })
 
-  await team.until(() => replica.logSync.isSynced)
+  await team.until(() => replica.status.isSynced)
 
   userId = 'mallory'
   await removePhone()

@@ -11,7 +11,7 @@ import { openAgreement } from '../../../client/agreement/index.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meet.ts'
 import { syncClosedDocuments } from '../../../client/documents/list/background-sync.ts'
-import { OpenDocuments } from '../../../client/documents/open-documents.ts'
+import { getOpenDocuments } from '../../../client/documents/open-documents.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
 import { root } from '../../../scripts/paths.ts'
@@ -95,7 +95,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
     for (const work of [
       () => meet(host, `waypost/test/${token.mock.calls.length}`).wait(),
       () => host.edge.fetch('v1/turn', { withPass: true, isBackground: true }),
-      () => syncClosedDocuments(OpenDocuments.of(host), { isRefresh: true }),
+      () => syncClosedDocuments(getOpenDocuments(host.waypost), { isRefresh: true }),
     ]) {
       const before = token.mock.calls.length
       await codeOf(work())

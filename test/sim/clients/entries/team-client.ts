@@ -13,10 +13,8 @@ export { moveDocuments } from '../../../../client/document-mover.ts'
 export {
   deriveMemberAccess,
   deriveMemberKeys,
-  derivePasswordAccess,
-  derivePasswordSeed,
   derivePrivateAccess,
-} from '../../../../client/documents/document-access.ts'
+} from '../../../../client/documents/access.ts'
 export { formatUrl, parseId, parseUrl } from '../../../../client/documents/document-url.ts'
 export {
   dismissDocument,
@@ -30,7 +28,7 @@ export {
   watchDocuments,
 } from '../../../../client/documents/index.ts'
 export { syncClosedDocuments } from '../../../../client/documents/list/background-sync.ts'
-export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
+export { getOpenDocuments } from '../../../../client/documents/open-documents.ts'
 export { joinGame } from '../../../../client/games/index.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
