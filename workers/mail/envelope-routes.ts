@@ -1,6 +1,5 @@
-// HTTP routes for a mailbox's *envelopes*, the encrypted messages that it stores. Anyone can send
-// an envelope, in a request that is called a *put*, but only the owner can read and delete them.
-// Each of the owner's devices has its own mailbox.
+// HTTP routes for a mailbox's envelopes. Anyone can put one, but only the owner can read and delete
+// them.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import {
@@ -16,14 +15,14 @@ import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
+import type { MailboxStub } from './mailbox-objects.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
   refuseUnknownDevice,
-} from './find-mailbox.ts'
-import { tagListing } from './list-version.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+  tagListing,
+} from './mailbox-objects.ts'
 
 const StoredEnvelope = s.object(
   {

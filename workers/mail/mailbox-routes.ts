@@ -1,6 +1,5 @@
 // The routes for a mailbox's socket, for the list of its owner's devices, and for the rules that
-// say who may send to it. A sender that has one of the owner's *access keys* is a contact. Any
-// other sender is a *stranger*, and must do a proof of work.
+// say who may send to it.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -18,8 +17,7 @@ import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { mailboxQuery, OWNER, SENDER } from './access.ts'
 import { registerDevice } from './devices.ts'
-import { findDeviceMailbox, getFirstMailbox, getOwner } from './find-mailbox.ts'
-import { tagListing } from './list-version.ts'
+import { findDeviceMailbox, getFirstMailbox, getOwner, tagListing } from './mailbox-objects.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
 
 const DeviceList = s.object(

@@ -1,12 +1,11 @@
-// The inbox's records of what it has received. It has one for each *sequence*, which is the
-// numbered messages from one sender at one priority. Anybody can start a sequence, so the table is
-// bounded. If we have to forget a sequence, its unacknowledged messages may be delivered twice.
+// The inbox's record of each sequence. Anybody can start a sequence, so the table is bounded. If we
+// have to forget one, its unacknowledged messages may be delivered twice.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
 import { oldestOfHeaviestSender } from './capacity.ts'
-import { sequenceKey } from './record-keys.ts'
 import type { Arrival, InboxSequence } from './types.ts'
+import { sequenceKey } from './types.ts'
 
 /** At this limit, a peer's new sequence replaces its least recently used one. */
 export const SEQUENCES_PER_PEER_MAX = 64
