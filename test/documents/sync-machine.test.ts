@@ -13,8 +13,8 @@ import {
   parseDocumentFrame,
   parseRead,
 } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
-import { CHECKPOINT_RETRY_MS, SyncMachine } from '../../protocol/documents/sync-machine.ts'
+import { CHECKPOINT_RETRY_MS, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { SyncMachine } from '../../protocol/documents/sync-machine.ts'
 import type {
   Job,
   LogRow,
