@@ -4,7 +4,11 @@ import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
+import { getFeatureHost } from '../../client/core/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
+import { RosterChanges } from '../../client/documents/members/roster-changes.ts'
+import { getOpenDocuments } from '../../client/documents/open-documents.ts'
+import { replayIntoDoc } from '../../client/documents/yjs.ts'
 import { createBackend } from '../../client/server/index.ts'
 import { editDocument, readDocument } from '../../client/server/member/documents.ts'
 import { IdlePool } from '../../client/server/member/idle-pool.ts'
@@ -12,13 +16,9 @@ import type { JobContext } from '../../client/server/member/job-context.ts'
 import { groupSeed, RoomLog } from '../../client/server/member/room-log.ts'
 import type { BackendSession } from '../../client/server/member/session.ts'
 import { Transport } from '../../client/server/transport.ts'
-import { getFeatureHost } from '../../client/core/index.ts'
-import { RosterChanges } from '../../client/documents/members/roster-changes.ts'
-import { getOpenDocuments } from '../../client/documents/open-documents.ts'
-import { replayIntoDoc } from '../../client/documents/yjs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
+import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { harmfulUpdate } from '../documents/hostile-updates.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -184,7 +184,11 @@ it('repeats a rotation that an edit has overtaken, and retains that edit', async
   await roster.rotate()
 
   expect(roster.epoch.roles).toEqual([])
-  expect(replayIntoDoc((await log.read()).updates).getArray().toArray()).toEqual(['late'])
+  expect(
+    replayIntoDoc((await log.read()).updates)
+      .getArray()
+      .toArray(),
+  ).toEqual(['late'])
 })
 
 it('reconnects, and uploads its stored roster to an edge that has lost the document', async () => {
