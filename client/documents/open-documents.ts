@@ -7,7 +7,6 @@ import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
-import type { BackgroundInput } from '../../protocol/documents/background-sync.ts'
 import { DOCUMENT_KEEP_ALIVE_MS } from '../../protocol/documents/limits.ts'
 import type { DocumentProblem } from '../../protocol/documents/problems.ts'
 import {
@@ -259,9 +258,7 @@ export class OpenDocuments {
     replica.signal.addEventListener('abort', () => {
       noteOpening()
       if (!replica.hasNothingToUpload && !local.hasEditsAtRisk) {
-        // A room's document has not started the schedule, which ignores requests until it runs.
-        this.syncInBackground({ kind: 'used' })
-        this.syncInBackground({ kind: 'closedWithUnsentEdits' })
+        this.syncInBackground({ hasUnsentWork: true })
       }
     })
 
@@ -308,23 +305,41 @@ export class OpenDocuments {
 
     // `attach()` works offline, when it would be too late to download its code.
     if (replica.members.room === undefined) {
-      this.syncInBackground({ kind: 'used' })
-      await replica.loadFiles()
-    } else if (await this.#hasBackgroundWork()) {
-      this.syncInBackground({ kind: 'used' })
+      this.syncInBackground()
+      return void (await replica.loadFiles())
     }
+
+    // A room's document starts the background sync only if that has work. Another tab may leave some
+    // while this one is offline or frozen, so we look whenever we have caught up.
+    let wasSynced = false
+    const checkIfCaughtUp = () => {
+      const hasCaughtUp = replica.status.isSynced && !wasSynced
+      wasSynced = replica.status.isSynced
+
+      if (hasCaughtUp) {
+        this.#syncIfThereIsWork().catch(this.host.report.failure('syncing in the background'))
+      }
+    }
+
+    replica.events.add('status', checkIfCaughtUp)
+    checkIfCaughtUp()
   }
 
   // ---- closed documents -------------------------------------------------------------------------
 
-  /** Starts the background sync of a persistent identity if necessary, and passes the input on. */
-  syncInBackground(input: BackgroundInput): void {
+  /** Starts the background sync of a persistent identity, unless that is already running. */
+  syncInBackground({ hasUnsentWork = false } = {}): void {
     const { host } = this
 
     if (host.self.isPersistent && !host.signal.aborted) {
       this.#usesBackgroundSync = true
       this.#loadBackgroundSync()
-        .then((background) => background.dispatch(input))
+        .then((background) => {
+          background.dispatch({ kind: 'used' })
+          if (hasUnsentWork) {
+            background.dispatch({ kind: 'closedWithUnsentEdits' })
+          }
+        })
         .catch(host.report.failure('syncing in the background'))
     }
   }
@@ -336,14 +351,15 @@ export class OpenDocuments {
     return new code.BackgroundSync(this)
   })
 
-  /** True if a closed document has unsent work, or is due to be renewed at the edge. */
-  async #hasBackgroundWork(): Promise<boolean> {
+  /** There is work if a closed document has unsent edits, or is due to be renewed at the edge. */
+  async #syncIfThereIsWork(): Promise<void> {
     const isDue = ([id, checkedAtMs]: [string, number]) =>
       !this.isOpen(id) && wallClockMs() >= checkedAtMs + DOCUMENT_KEEP_ALIVE_MS
 
-    return (
-      (await this.findStrandedWork()).size > 0 || [...(await this.listCheckDates())].some(isDue)
-    )
+    const [strandedIds, checkDates] = await Promise.all([this.findStrandedWork(), this.listCheckDates()])
+    if (strandedIds.size > 0 || [...checkDates].some(isDue)) {
+      this.syncInBackground({ hasUnsentWork: true })
+    }
   }
 
   /** Resolves to when the edge last answered this device about each document, by its id. */

@@ -457,8 +457,8 @@ export class Replica {
   }
 
   /**
-   * Runs the work under the timeout and the signal of `options`, which it gets back for its own
-   * steps. `what` names the call in errors. It also ends when `closed` aborts.
+   * Runs the work under the timeout and the signal of the application's `options`, which it gets
+   * back for its own steps. `what` names the call in errors. It also ends when `closed` aborts.
    */
   async runCall<Result>(
     what: string,
@@ -466,19 +466,21 @@ export class Replica {
     options: CallOptions = {},
     closed = this.host.signal,
   ): Promise<Result> {
-    // The first opening of a document has no time limit of its own.
-    const timeoutMaxMs = options?.timeoutMs === Infinity ? Infinity : undefined
-    checkOptions(what, options, ['timeoutMs', 'signal'], timeoutMaxMs)
-    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
+    checkOptions(what, options, ['timeoutMs', 'signal'])
 
+    const limits = { ...this.#toLimits(what, options), closed }
+    return within(what, limits, (signal) => work({ ...options, signal }))
+  }
+
+  /** A timeout's error says why the document is not connected, if that is known. */
+  #toLimits(what: string, { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {}) {
     const timeoutError = () => {
       const cause = this.connectionError
       const problem = `${what} did not finish in ${timeoutMs} ms${cause ? `: ${cause.message}` : ''}`
       return new WaypostError('timeout', problem, { cause, hint: cause?.hint })
     }
 
-    const limits = { timeoutMs, signal, closed, timeoutError }
-    return within(what, limits, (callSignal) => work({ ...options, signal: callSignal }))
+    return { timeoutMs, signal, closed: this.host.signal, timeoutError }
   }
 
   /** Resolves as soon as the condition holds. It is checked now and after every change of status. */
@@ -486,7 +488,7 @@ export class Replica {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stopChecking = this.#watchStatus(() => condition() && resolve())
 
-    await this.runCall(what, () => promise, options).finally(stopChecking)
+    await within(what, this.#toLimits(what, options), () => promise).finally(stopChecking)
   }
 
   #watchStatus(check: () => unknown): () => void {

@@ -87,7 +87,7 @@ export const decoders: Decoders = {
   },
   'protocol/documents/roster.ts': { roster: rosterAfter },
   'protocol/documents/shares.ts': { share: ofCodec(SHARE) },
-  'client/documents/document-access.ts': {
+  'client/documents/document-url.ts': {
     parseUrl: rejectingWith(
       (error) => error.message.includes('URL is incomplete'),
       ofText(parseUrl),

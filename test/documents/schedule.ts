@@ -633,7 +633,7 @@ class Schedule {
 
       // Yjs itself listens for `load` and `sync`. A closed document still reports a lost edit.
       const events = [...document.doc._observers.keys()].filter(
-        (event) => !['load', 'sync', 'update', 'destroy'].includes(event),
+        (event) => !['load', 'sync', 'afterTransaction', 'destroy'].includes(event),
       )
       if (events.length > 0) {
         throw new Error(`a closed document still listens for ${events}`)

@@ -80,7 +80,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/server/jobs.ts#decodeJob',
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
-    'client/documents/initial-content.ts',
+    'client/documents/open-documents.ts',
     'client/monitoring/traces.ts',
     'protocol/agreement/crypto/signatures.ts',
     'protocol/core/admission/proof-of-work-solver.ts',

@@ -207,7 +207,12 @@ export class FeatureSocket {
     }
 
     this.#transport.perform({ kind: 'sendMessage', socket: socketId, message })
-    this.#inputs.dispatch({ kind: 'sent', bytes: message.length + responseBytes })
+    this.expectBytes(message.length + responseBytes)
+  }
+
+  /** Allows time for this much more traffic, which a pong cannot overtake. */
+  expectBytes(bytes: number): void {
+    this.#inputs.dispatch({ kind: 'sent', bytes })
   }
 
   close(): void {

@@ -47,7 +47,7 @@ export async function listDocuments(
   checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
   const documents = getOpenDocuments(waypost)
   getEdges(documents.host).forgetRefusal()
-  documents.syncInBackground({ kind: 'used' })
+  documents.syncInBackground()
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: documents.host.signal }, async () => {
@@ -64,7 +64,7 @@ export async function watchDocuments(
 ): Promise<void> {
   const documents = getOpenDocuments(waypost)
   getEdges(documents.host).forgetRefusal()
-  documents.syncInBackground({ kind: 'used' })
+  documents.syncInBackground()
 
   const signal = AbortSignal.any([documents.host.signal, stopped])
   const catalogue = await Catalogue.load(documents)

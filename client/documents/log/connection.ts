@@ -149,7 +149,7 @@ export class LogConnection {
   progress = 0
 
   readonly #members: Membership
-  readonly #socket: Pick<FeatureSocket, 'send'>
+  readonly #socket: FeatureSocket
 
   /** The edge answers requests in their order. */
   readonly #requests: PromiseWithResolvers<Response>[] = []
@@ -160,7 +160,7 @@ export class LogConnection {
   /** True once a download has been cut short, on this connection or an earlier one. */
   #wasDownloadInterrupted: boolean
 
-  constructor(members: Membership, socket: Pick<FeatureSocket, 'send'>, previous?: LogConnection) {
+  constructor(members: Membership, socket: FeatureSocket, previous?: LogConnection) {
     this.#wasDownloadInterrupted = previous !== undefined && previous.#wasDownloadInterrupted
     this.#members = members
     this.#socket = socket
@@ -452,6 +452,8 @@ export class LogConnection {
           throw new SyncFailure()
         }
 
+        // The next part may be one that we have requested long ago.
+        this.#socket.expectBytes(CHUNK_BYTES)
         parts[index] = payload
         this.progress += 1
       }

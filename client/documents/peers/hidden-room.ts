@@ -8,7 +8,7 @@
 import { DOCUMENT_SCOPE } from '../../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { openHolder } from '../../connections/index.ts'
-import { type Endpoint, meet, nowMs, setAlarm } from '../../core/index.ts'
+import { type Endpoint, type FeatureHost, meet, nowMs, setAlarm } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
 import type { Replica } from '../replica.ts'
 
@@ -41,10 +41,7 @@ export async function joinHiddenRoom(
   // Links need no watching in between, because nothing is synced with a peer whose link is down.
   const reviewDeparted = () => {
     for (const endpoint of departed.values()) {
-      const isReachable = getLinks(host).find(endpoint)?.isReachable
-      const isPresumedRevoked = endpoint.access !== undefined && !isInterrupted
-
-      if (!isReachable || isPresumedRevoked) {
+      if (!stillCounts(host, endpoint, { isInterrupted })) {
         departed.delete(endpoint.connectionId)
         setPresent(endpoint, false)
       }
@@ -115,4 +112,10 @@ export async function joinHiddenRoom(
     meeting.leave()
     holder.close()
   }
+}
+
+/** Decides about a peer that has left. Only an edge with access control states a peer's access. */
+function stillCounts(host: FeatureHost, peer: Endpoint, { isInterrupted }: { isInterrupted: boolean }) {
+  const isPresumedRevoked = peer.access !== undefined && !isInterrupted
+  return getLinks(host).find(peer)?.isReachable === true && !isPresumedRevoked
 }

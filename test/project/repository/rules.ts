@@ -439,12 +439,20 @@ export const contract: Rule = (sources) => {
   return found
 }
 
-/** Forbids import cycles, including those through type-only and dynamic imports. */
+/**
+ * Forbids import cycles, including those through type-only and dynamic imports. Only inside one of
+ * the client's features may those point back, so that a part can name the type of its owner.
+ */
 export const cycles: Rule = (sources) => {
   const known = new Set(sources.map(({ path }) => path))
   const targets = new Map(
     sources.map((source) => {
-      const all = importsOf(source).map(({ specifier }) => targetOf(source, specifier))
+      const folder = /^client\/(?!core\/)[^/]+\//.exec(source.path)?.[0]
+      const all = importsOf(source).map(({ specifier, isStatic }) => {
+        const target = targetOf(source, specifier)
+        return !isStatic && folder !== undefined && target?.startsWith(folder) ? undefined : target
+      })
+
       return [
         source.path,
         all.filter((target) => target !== undefined && known.has(target)),

@@ -21,6 +21,9 @@ export interface Source {
 export interface Import {
   readonly specifier: string
   readonly line: number
+
+  /** False for an import of types, and for `import()`. */
+  readonly isStatic: boolean
 }
 
 export interface FunctionSpan {
@@ -116,7 +119,8 @@ export const importsOf = oncePerSource((source): readonly Import[] => {
   const found: Import[] = []
   const add = (node: Node, specifier: Node | undefined): void => {
     if (specifier !== undefined && is.isStringLiteral(specifier)) {
-      found.push({ specifier: specifier.text, line: lineOf(source, node) })
+      const isStatic = /^(import|export) (?!type )/.test(source.text.slice(node.getStart(source.tree), node.end))
+      found.push({ specifier: specifier.text, line: lineOf(source, node), isStatic })
     }
   }
 
