@@ -143,6 +143,8 @@ export interface SharedDocument extends Handle {
    * get `not-uploaded`. If the edge refuses it or the upload keeps failing, it stays on the device
    * and is tried again, and the document's `error` has the cause and the file's `attachmentId`.
    *
+   * With a room's document, the first call in a page downloads its code, and so needs your site.
+   *
    * You can also pass an existing attachment, which needs the edge:
    * - One of this document's is brought back after `detach()`.
    * - Any other, of up to 64 MiB, is copied into this document. If the same user copies it again,
@@ -215,8 +217,8 @@ export interface SharedDocument extends Handle {
   /**
    * Drops the edits that the edge has not stored, and detaches the files that still wait. A `Y.Doc`
    * cannot forget an edit, so the document's handles close with the error `discarded`, in all tabs,
-   * and you open it again. It also works after the member has been removed, until you call
-   * `close()`.
+   * and you open it again. It also works before the document is ready, and after the member has
+   * been removed, until you call `close()`.
    *
    * @example
    * if (notes.error?.code === 'read-only') await notes.discardUnsent()

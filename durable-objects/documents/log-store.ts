@@ -33,7 +33,7 @@ import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
 
-/** A Durable Object's synchronous key-value storage, or the simulator's equivalent. */
+/** The part of a Durable Object's synchronous key-value storage that the log uses. */
 export interface Rows {
   get<T>(key: string): T | undefined
   put<T>(key: string, value: T): void

@@ -1,5 +1,6 @@
 // Decides when a device syncs the documents that the application does not have open.
-// background-round.ts chooses the documents, and client/documents/background-sync.ts does the work.
+// background-round.ts chooses the documents, and client/documents/list/background-sync.ts does the
+// work.
 //
 // The work is done in rounds. Each syncs the catalogue, and then the documents that the device has
 // a reason to sync. The first round of a page, and one round an hour, also *refreshes* a fixed

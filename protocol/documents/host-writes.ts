@@ -1,5 +1,5 @@
 // Reads the writes that a `hostMap` stores, for the client and for `waypost/server`.
-// client/documents/host-map.ts explains the design.
+// client/documents/views/host-map.ts explains the design.
 
 import { tryDecodeCbor } from '../core/base/cbor.ts'
 
