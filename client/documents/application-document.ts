@@ -59,6 +59,9 @@ export interface DocumentSettings {
   readonly schema: number
 
   readonly listed: boolean
+
+  /** Set for a private document. */
+  loadMemberList?(): Promise<{ readonly MemberList: typeof MemberList }>
 }
 
 /** What the application's calls need. It exists once we are admitted. */
@@ -70,9 +73,25 @@ export interface Engine {
   readonly members: MemberList | undefined
 }
 
-export const loadEngine = () => withDownloadTimeout(loadCode(() => import('./open-documents.ts')))
+/** Time for a page to show its stored documents, with which a download would compete. */
+const PRELOAD_DELAY_MS = 500
 
-export const loadMemberList = () => loadCode(() => import('./members/member-list.ts'))
+/**
+ * Returns a loader of code, which a page also runs by itself soon after it has started. The site may
+ * be unreachable by the time of the application's first call.
+ */
+export function preload<Code>(download: () => Promise<Code>): () => Promise<Code> {
+  const load = () => withDownloadTimeout(loadCode(download))
+
+  // After a failure, the first call tries again, and reports the error.
+  if (typeof location !== 'undefined') {
+    setTimeout(() => load().catch(() => {}), PRELOAD_DELAY_MS)
+  }
+
+  return load
+}
+
+const loadEngine = preload(() => import('./open-documents.ts'))
 
 /**
  * A client's documents, until they have closed without losing edits, or the application has been
@@ -293,7 +312,7 @@ export class ApplicationDocument {
     const find = async () => {
       const [engineCode, memberCode] = await Promise.all([
         loadEngine(),
-        target.room === undefined ? withDownloadTimeout(loadMemberList()) : undefined,
+        this.#settings.loadMemberList?.(),
       ])
 
       const documents = engineCode.getOpenDocuments(waypost)
@@ -311,7 +330,10 @@ export class ApplicationDocument {
 
     const { replica, admit } = await documents.open(found, this.#settings, local, this.presence)
     this.#replica = replica
-    replica.events.add('status', this.#update)
+    replica.events.add('status', () => {
+      this.engine?.members?.followStatus()
+      this.#update()
+    })
     void local.copy.commit().then(() => this.#closeEarlyStorage())
     this.#forgetRecoveredLosses()
 

@@ -30,6 +30,7 @@ import {
   type DocumentSettings,
   type Engine,
   getApplicationDocuments,
+  preload,
 } from './application-document.ts'
 import { type DocumentTarget, formatUrl, parseId, parseTarget } from './document-url.ts'
 import type { MemberList } from './members/member-list.ts'
@@ -45,6 +46,9 @@ const OPTION_NAMES = ['doc', 'initial', 'version', 'listed', 'timeoutMs', 'signa
 const NO_PEERS = [] as const
 
 const documentsByHandle = new WeakMap<object, ApplicationDocument>()
+
+// A bundler drops this, with its download, unless the application imports `openPrivateDocument`.
+const loadMemberList = /* @__PURE__ */ preload(() => import('./members/member-list.ts'))
 
 const loadVersions = () => loadCode(() => import('./versions.ts'))
 
@@ -93,7 +97,7 @@ export function createPrivateDocument(
   const checked = checkSettings('openPrivateDocument', options, [...OPTION_NAMES, 'presence'])
 
   // A URL names an existing document, which needs no initial content, and which may be open already.
-  const settings = target.url ? { ...checked, initial: undefined } : checked
+  const settings = { ...checked, loadMemberList, ...(target.url && { initial: undefined }) }
   const id = target.url && toBase64url(target.url.id)
   const isSame = ({ engine, resource }: ApplicationDocument) =>
     engine?.members && engine.replica.id === id && !resource.closed.aborted

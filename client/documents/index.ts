@@ -14,7 +14,6 @@ import type {
   PrivateDocumentOptions,
   RoomDocument,
 } from './api.ts'
-import { loadEngine } from './application-document.ts'
 import { createPrivateDocument, createRoomDocument } from './handles.ts'
 
 export type {
@@ -42,15 +41,6 @@ export type {
 export { getAwareness } from './peers/awareness.ts'
 export { fields } from './views/fields.ts'
 export { hostMap } from './views/host-map.ts'
-
-/** Time for a page to show its stored documents, with which the download would compete. */
-const PRELOAD_DELAY_MS = 500
-
-// The site may be unreachable by the time of the application's first call. After a failure, that
-// call tries again, and reports the error.
-if (typeof location !== 'undefined') {
-  setTimeout(() => loadEngine().catch(() => {}), PRELOAD_DELAY_MS)
-}
 
 const loadList = () => withDownloadTimeout(loadCode(() => import('./list/document-list.ts')))
 

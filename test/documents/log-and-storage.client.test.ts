@@ -181,7 +181,7 @@ it('a device that is out of space deletes fully synced closed documents, but nev
   const ada = await openPrivateDocument(waypost, name).ready
   body(ada).insert(0, 'a')
   await expect.poll(() => ada.saved).not.toBe('memory')
-  expect([ada.error?.code, await storage.list(`log/${closed.id}/`)]).toEqual([undefined, []])
+  expect([ada.error?.code, await storage.list(`log/${closed.id}/rows/`)]).toEqual([undefined, []])
 
   // What is left of the copy does not count as its content.
   const reopened = await whenReady(openPrivateDocument(waypost, 'closed'))

@@ -260,7 +260,7 @@ it.each([
     const { deriveBits } = SubtleCrypto.prototype
     globalThis.derivations = 0
     SubtleCrypto.prototype.deriveBits = function (algorithm, ...rest) {
-      if (algorithm.name === 'PBKDF2') derivations++
+      if (algorithm.iterations > 1) derivations++
       return deriveBits.call(this, algorithm, ...rest)
     }
   }`)
@@ -272,7 +272,7 @@ it.each([
     // The client reuses the document's key, and derives only that of the room.
     release()
     await shows(page, { state: 'online' })
-    expect(await page.evaluate('derivations')).toBe(derivations + 1)
+    expect(await page.evaluate('derivations')).toBe(2 * derivations)
 
     await load(page, { ...visit, password: 'wrong' })
     await shows(page, { text: '', state: 'online' })
@@ -295,8 +295,10 @@ it('gives a React component the copy, and keeps the handle when the client start
 
 it('downloads its code before the first call, which may come when the site is down', async () => {
   const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
-  const downloaded = page.waitForEvent('requestfinished', (request) =>
-    /\/calls\d?-/.test(request.url()),
+  const downloaded = Promise.all(
+    ['open-documents', 'member-list'].map((name) =>
+      page.waitForEvent('requestfinished', (request) => request.url().includes(`/${name}`)),
+    ),
   )
 
   await load(page, { client: AUTH })
@@ -306,7 +308,7 @@ it('downloads its code before the first call, which may come when the site is do
 
 it('keeps to its timeout while its code is downloading', async () => {
   const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
-  await page.route(/\/assets\/calls\d?-/, () => {})
+  await page.route(/\/assets\/open-documents/, () => {})
   await load(page, { client: AUTH })
 
   const code = await page.evaluate(`waypost.ready

@@ -36,7 +36,8 @@ const keysNamed = (name: string) => {
   return { id: bytes, accessKey: bytes }
 }
 
-function createHost(memberChanges: object = {}) {
+/** What the machine reads, and the results of its jobs unless a test changes them. */
+function createState(memberChanges: object) {
   const roster = {
     version: ROSTER_VERSION,
     envelopesCompleteUpTo: ROSTER_VERSION,
@@ -65,9 +66,6 @@ function createHost(memberChanges: object = {}) {
     pending: new Set<WaitingEdit & { isOwn: true }>(),
   }
 
-  const options = { members, content: { copy }, schema: 0, random: () => 0.5 }
-  const machine = new SyncMachine(options as unknown as SyncOptions)
-
   const results: { [Name in keyof SyncJobs]?: () => unknown } = {
     readRoster: () => 'complete',
     readContent: () => 0,
@@ -80,6 +78,14 @@ function createHost(memberChanges: object = {}) {
       members.invitation = undefined
     },
   }
+
+  return { members, copy, results }
+}
+
+function createHost(memberChanges: object = {}) {
+  const { members, copy, results } = createState(memberChanges)
+  const options = { members, content: { copy }, schema: 0, random: () => 0.5 }
+  const machine = new SyncMachine(options as unknown as SyncOptions)
 
   const host = {
     members,

@@ -36,6 +36,7 @@ export class MemberList implements DocumentMembers {
   readonly #replica: Replica
   readonly #name: string | undefined
   readonly #onChange: () => void
+  #knownStatus: SyncStatus
 
   /** The members about whom we have asked the directory since the document was opened. */
   readonly #lookedUpIds = new Set<string>()
@@ -56,21 +57,23 @@ export class MemberList implements DocumentMembers {
     this.#name = name
     this.#onChange = onChange
 
-    let { status } = replica
-    replica.events.add('status', () => {
-      const before = status
-      status = replica.status
-      const hasNewRoster = status.rosterVersion !== before.rosterVersion
-
-      if (hasNewRoster || hasLostAccess(status) !== hasLostAccess(before)) {
-        onChange()
-      }
-      if (hasNewRoster || status.isSynced !== before.isSynced) {
-        this.#identifyMembers()
-      }
-    })
-
+    this.#knownStatus = replica.status
     this.#identifyMembers()
+  }
+
+  /** Call this whenever the replica's status has changed, and before that can close the handles. */
+  followStatus(): void {
+    const before = this.#knownStatus
+    const { status } = this.#replica
+    const hasNewRoster = status.rosterVersion !== before.rosterVersion
+    this.#knownStatus = status
+
+    if (hasNewRoster || hasLostAccess(status) !== hasLostAccess(before)) {
+      this.#onChange()
+    }
+    if (hasNewRoster || status.isSynced !== before.isSynced) {
+      this.#identifyMembers()
+    }
   }
 
   list(): DocumentMember[] {
