@@ -91,17 +91,25 @@ async function startOnce(handle: ClientHandle): Promise<WaypostClient> {
   const { signal } = handle.api
   const { timeoutMs: _, ...options } = { ...handle.options, signal }
 
+  // The login's request travels while everything else goes on.
+  if (options.auth) {
+    handle.loginRequest = sendFirstRequestOfPage(options.auth, options)
+  }
+
+  // A document that the application opens right away can show its stored copy before there is a
+  // client. Loading and running more code would slow that down.
+  await Promise.resolve()
+  await orAborted(handle.urgentWork, signal)
+
   // `openClient` awaits the downloads, unless the login fails first.
   const downloads = loadForOptions(options)
   downloads.catch(() => {})
 
   const startup = { ...parsed, handle, downloads }
-  if (!options.auth) {
+  if (handle.loginRequest === undefined) {
     return openClient(startup, options)
   }
 
-  // The request travels while the code that reads its answer is downloading.
-  handle.loginRequest = sendFirstRequestOfPage(options.auth, options)
   const { startWithLogin } = await orAborted(withDownloadTimeout(loadLogin()), signal)
 
   // The login adds the user's `network`, `identity` and `token` to the options, and then has us
@@ -139,11 +147,8 @@ async function openClient(
   const { signal } = handle.api
   const { builtIns, createTokens } = await orAborted(withDownloadTimeout(downloads), signal)
 
-  // A document can show its stored copy before there is a client. Opening the identity would slow
-  // that down.
-  if (handle.urgentWork !== undefined) {
-    await orAborted(handle.urgentWork, signal)
-  }
+  // The application may have opened a document since.
+  await orAborted(handle.urgentWork, signal)
 
   // A login session provides its own network and tokens.
   const { network } = login ?? settings

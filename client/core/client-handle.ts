@@ -102,7 +102,7 @@ export class ClientHandle implements ApplicationSide {
   /** In a page with `auth`, the latest attempt's request to the login handler. */
   loginRequest: FirstRequest | undefined
   /** Work that the user is waiting for, and that the start should not compete with. */
-  urgentWork: Promise<unknown> | undefined
+  urgentWork: Promise<unknown> = Promise.resolve()
   readonly #startClient: StartClient
   #starting: Promise<void> | undefined
   #isSigningOut = false

@@ -161,7 +161,7 @@ export class LogConnection {
   #wasDownloadInterrupted: boolean
 
   constructor(members: Membership, socket: FeatureSocket, previous?: LogConnection) {
-    this.#wasDownloadInterrupted = previous !== undefined && previous.#wasDownloadInterrupted
+    this.#wasDownloadInterrupted = previous ? previous.#wasDownloadInterrupted : false
     this.#members = members
     this.#socket = socket
   }
