@@ -224,7 +224,12 @@ export const reopening: Benchmark = {
       return (await call(tab, 'shownAt', text.length)) - (await call(tab, 'loadedAt'))
     }
 
-    async function measure(name: string, title: string, max: number, opening: Opening): Promise<Row> {
+    async function measure(
+      name: string,
+      title: string,
+      max: number,
+      opening: Opening,
+    ): Promise<Row> {
       const openingsPerRun = effort === QUICK ? 1 : OPENINGS_PER_RUN
       const samples = await inTurns(STORING, effort.rounds, async (library) => {
         const times: number[] = []
@@ -237,7 +242,10 @@ export const reopening: Benchmark = {
 
       const goals = [{ max, relativeTo: 'y-websocket' }]
       const isGenerated = opening.text === large && process.env.WAYPOST_EDITING_TRACE === undefined
-      const caveats = caveatsOf(internet.caveat, isGenerated ? 'The text is a generated one.' : undefined)
+      const caveats = caveatsOf(
+        internet.caveat,
+        isGenerated ? 'The text is a generated one.' : undefined,
+      )
 
       return { name, title, unit: 'ms', samples, goals, caveats }
     }
@@ -248,9 +256,15 @@ export const reopening: Benchmark = {
 
     return [
       await measure('reopen/online', 'Reopening a document', 1, { text: small }),
-      await measure('reopen/offline', 'Reopening a document offline', 1, { text: small, isOffline: true }),
+      await measure('reopen/offline', 'Reopening a document offline', 1, {
+        text: small,
+        isOffline: true,
+      }),
       await measure('reopen/large', 'Reopening a large document', 1.15, { text: large }),
-      await measure('reopen/first', 'Opening it on a new device', 1.9, { text: large, isFirst: true }),
+      await measure('reopen/first', 'Opening it on a new device', 1.9, {
+        text: large,
+        isFirst: true,
+      }),
     ]
   },
 }
@@ -264,7 +278,9 @@ export async function measureDocumentScripts(stack: AsyncDisposableStack): Promi
     name: 'script/document',
     title: "All scripts of a page with a room's document",
     unit: 'kB',
-    samples: await byName(LIBRARIES, async (name) => [(await loadedBytes(pairs[name].reader)) / 1_000]),
+    samples: await byName(LIBRARIES, async (name) => [
+      (await loadedBytes(pairs[name].reader)) / 1_000,
+    ]),
     goals: [{ max: 130 }],
   }
 }

@@ -124,7 +124,10 @@ function groupsFor(use: ClientBundleOptions['use']) {
     // An application that imports only `identities` or `WaypostError` needs no more than this.
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
-    groupOf('core', ['client/create-client.ts', ...SMALL_AND_COMMON].map((path) => join(root, path))),
+    groupOf(
+      'core',
+      ['client/create-client.ts', ...SMALL_AND_COMMON].map((path) => join(root, path)),
+    ),
   ]
 }
 

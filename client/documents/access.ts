@@ -85,13 +85,18 @@ export interface FoundDocument {
   readonly wasDeleted?: boolean
 }
 
-/** A document's log lives on one edge, so documents always use the first, even if rooms fail over. */
+/**
+ * A document's log lives on one edge, so documents always use the first, even if rooms fail over.
+ */
 export function getDocumentEdge(host: FeatureHost): EdgeAccess {
   return getEdges(host).configured[0] as EdgeAccess
 }
 
 /** Only a room without a password, or an inherited name, may need the edge. */
-export async function findAccess(host: FeatureHost, target: DocumentTarget): Promise<FoundDocument> {
+export async function findAccess(
+  host: FeatureHost,
+  target: DocumentTarget,
+): Promise<FoundDocument> {
   const { name = '', url, room, password } = target
 
   if (url !== undefined) {
@@ -137,7 +142,10 @@ async function findNamedAccess(host: FeatureHost, name: string): Promise<Documen
  * Derives the access to a document that this identity creates. The label, such as `name notes`,
  * determines its id, so every device of the identity finds the same document, even offline.
  */
-export async function derivePrivateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
+export async function derivePrivateAccess(
+  host: FeatureHost,
+  label: string,
+): Promise<DocumentAccess> {
   // The catalogue has a fixed salt, by which the edge recognises it.
   const isCatalogue = label === 'catalogue'
   const salt = isCatalogue ? CATALOGUE_SALT : await host.self.secret(label)
@@ -179,7 +187,11 @@ export async function deriveMemberKeys(
   }
 
   // A member signs with its identity's own key.
-  return memberKeys(host.suite, memberSeed, { id: owner.bytes, key: owner.key, loadPublishedKeyPair })
+  return memberKeys(host.suite, memberSeed, {
+    id: owner.bytes,
+    key: owner.key,
+    loadPublishedKeyPair,
+  })
 }
 
 // ---- a room's document --------------------------------------------------------------------------
@@ -238,7 +250,11 @@ async function deriveGroupKeys(
 }
 
 /** Requests the current grant through the edge, and stores it on this device. */
-async function fetchGrant(host: FeatureHost, room: string, request: RoomKeyRequest): Promise<Grant> {
+async function fetchGrant(
+  host: FeatureHost,
+  room: string,
+  request: RoomKeyRequest,
+): Promise<Grant> {
   const edge = getDocumentEdge(host)
   const path = `v1/rooms/${encodeURIComponent(room)}/document`
   const response = await edge.fetch(path, { method: 'POST', room, body: JSON.stringify(request) })

@@ -77,8 +77,8 @@ export interface Engine {
 const PRELOAD_DELAY_MS = 500
 
 /**
- * Returns a loader of code, which a page also runs by itself soon after it has started. The site may
- * be unreachable by the time of the application's first call.
+ * Returns a loader of code, which a page also runs by itself soon after it has started. The site
+ * may be unreachable by the time of the application's first call.
  */
 export function preload<Code>(download: () => Promise<Code>): () => Promise<Code> {
   const load = () => withDownloadTimeout(loadCode(download))
@@ -184,14 +184,17 @@ export class ApplicationDocument {
 
     // A document that has stopped syncing still saves its Y.Doc, until another one takes that over.
     const earlier = documentsByDoc.get(local.doc)
-    const earlierEnd = earlier?.resource.state === 'closed' && earlier.resource.end(earlier.resource.error)
+    const earlierEnd =
+      earlier?.resource.state === 'closed' && earlier.resource.end(earlier.resource.error)
     documentsByDoc.set(local.doc, this)
     getApplicationDocuments(waypost).add(this)
 
     resource.onEnd = (error) => this.#close(error)
     resource.timeoutError = () => resource.error ?? this.#replica?.connectionError
 
-    this.#starting = this.#start(predecessor || earlierEnd ? Promise.all([predecessor, earlierEnd]) : undefined)
+    this.#starting = this.#start(
+      predecessor || earlierEnd ? Promise.all([predecessor, earlierEnd]) : undefined,
+    )
     this.whenAdmitted = this.#starting.then((admit) => admit())
     this.whenAdmitted.catch((error) => resource.end(error))
   }
@@ -230,8 +233,15 @@ export class ApplicationDocument {
       } else {
         void resource.end(error)
       }
-    } else if (resource.isReady || (status ? status.isSynced || local.hadContent : this.#earlyStorage)) {
-      resource.setState(status?.isSynced && !this.#isRoomOffline ? 'online' : 'offline', error, true)
+    } else if (
+      resource.isReady ||
+      (status ? status.isSynced || local.hadContent : this.#earlyStorage)
+    ) {
+      resource.setState(
+        status?.isSynced && !this.#isRoomOffline ? 'online' : 'offline',
+        error,
+        true,
+      )
     } else {
       resource.setState('loading', error)
     }
@@ -342,7 +352,8 @@ export class ApplicationDocument {
       await admit(resource.closed)
 
       const onMembers = () => resource.emit('members', members?.list() ?? [])
-      const members = memberCode && new memberCode.MemberList(documents, replica, found.origin.name, onMembers)
+      const members =
+        memberCode && new memberCode.MemberList(documents, replica, found.origin.name, onMembers)
       this.engine = { documents, replica, members }
 
       this.#update()
@@ -379,8 +390,8 @@ export class ApplicationDocument {
   }
 
   /**
-   * Shows the stored copy if this device has all of it, and we were a member at its last sync. After
-   * a failure of the storage we leave that to the client, which then repairs or reports it.
+   * Shows the stored copy if this device has all of it, and we were a member at its last sync.
+   * After a failure of the storage we leave that to the client, which then repairs or reports it.
    */
   async #loadEarly(): Promise<void> {
     const { target, local } = this
@@ -454,7 +465,11 @@ export class ApplicationDocument {
 
     this.#givingUp.abort(resource.closed.reason)
     if (this.#replica === undefined) {
-      await withDeadline(started, LOADING_WAIT_MS, () => void started.then(() => this.#replica?.close()))
+      await withDeadline(
+        started,
+        LOADING_WAIT_MS,
+        () => void started.then(() => this.#replica?.close()),
+      )
     }
 
     await (this.#replica ?? local).close()
@@ -472,7 +487,10 @@ export class ApplicationDocument {
   #describeLoss(closedBy: WaypostError | undefined): WaypostError {
     const replica = this.#replica
     const isEvicted = this.local.copy.store?.isEvicted()
-    const cause = replica && !isEvicted ? (replica.error ?? replica.connectionError) : (closedBy ?? this.#findLocalError())
+    const cause =
+      replica && !isEvicted
+        ? (replica.error ?? replica.connectionError)
+        : (closedBy ?? this.#findLocalError())
 
     const reason = cause?.message ?? 'the edge did not confirm them in time'
     return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
@@ -483,7 +501,8 @@ export class ApplicationDocument {
 
   /** Returns the error for the edits that closing has lost, the first time that it is called. */
   takeLoss(): WaypostError | undefined {
-    const isUnreported = this.#loss !== undefined && getApplicationDocuments(this.#waypost).delete(this)
+    const isUnreported =
+      this.#loss !== undefined && getApplicationDocuments(this.#waypost).delete(this)
     return isUnreported ? this.#loss : undefined
   }
 

@@ -1,6 +1,7 @@
 // Checks the arguments of `openDocument()` and `openPrivateDocument()`, and builds the handles that
-// they return. Each call gets its own, and all handles on a document share one `ApplicationDocument`.
-// A handle's *lifetime* holds its listeners, and gives it its `state`, `error`, `signal` and `on`.
+// they return. Each call gets its own, and all handles on a document share one
+// `ApplicationDocument`. A handle's *lifetime* holds its listeners, and gives it its `state`,
+// `error`, `signal` and `on`.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -96,7 +97,8 @@ export function createPrivateDocument(
   const target = parseTarget('openPrivateDocument', nameOrUrl)
   const checked = checkSettings('openPrivateDocument', options, [...OPTION_NAMES, 'presence'])
 
-  // A URL names an existing document, which needs no initial content, and which may be open already.
+  // A URL names an existing document, which needs no initial content, and which may be open
+  // already.
   const settings = { ...checked, loadMemberList, ...(target.url && { initial: undefined }) }
   const id = target.url && toBase64url(target.url.id)
   const isSame = ({ engine, resource }: ApplicationDocument) =>
@@ -175,7 +177,9 @@ function checkSettings(
   return { doc, initial, schema: version, listed }
 }
 
-/** `sharedTarget` is the one with which the document was first opened, and `target` is this call's. */
+/**
+ * `sharedTarget` is the one with which the document was first opened, and `target` is this call's.
+ */
 function addHandle(
   waypost: Waypost,
   sharedTarget: DocumentTarget,
@@ -312,7 +316,9 @@ function createCommonApi(
 
     discardUnsent: async () => {
       // Unless files are waiting, this needs nothing but the device.
-      const engine = local.hasQueuedFiles ? await run('discardUnsent', {}, async (it) => it) : undefined
+      const engine = local.hasQueuedFiles
+        ? await run('discardUnsent', {}, async (it) => it)
+        : undefined
       if (source.resource.closed.aborted) {
         throw new WaypostError('closed', 'the document is closed')
       }

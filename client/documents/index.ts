@@ -3,7 +3,16 @@
 // A page should show its stored documents before the client has started. This file's static imports
 // are enough for that, and the rest loads on demand. README.md describes the parts.
 
-import { type CallOptions, type DeclaredPresence, loadCode, nowMs, type Room, type Waypost, whenReady, within } from '../core/index.ts'
+import {
+  type CallOptions,
+  type DeclaredPresence,
+  loadCode,
+  nowMs,
+  type Room,
+  type Waypost,
+  whenReady,
+  within,
+} from '../core/index.ts'
 import { getClientHandle, withDownloadTimeout } from '../core/internals.ts'
 import type {
   DocumentOptions,
@@ -190,12 +199,17 @@ async function prepareListCall<Options extends CallOptions>(
   const startedAtMs = nowMs()
 
   const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: new AbortController().signal }
-  const [list] = await Promise.all([within(what, limits, loadList), whenReady(waypost, what, options)])
+  const [list] = await Promise.all([
+    within(what, limits, loadList),
+    whenReady(waypost, what, options),
+  ])
 
   // The call itself refuses a timeout that is not valid.
   const spentMs = Math.floor(nowMs() - startedAtMs)
   const hasTimeout = typeof timeoutMs === 'number' && timeoutMs > 0
-  const remaining = hasTimeout ? { ...options, timeoutMs: Math.max(1, timeoutMs - spentMs) } : options
+  const remaining = hasTimeout
+    ? { ...options, timeoutMs: Math.max(1, timeoutMs - spentMs) }
+    : options
 
   return [list, remaining] as const
 }

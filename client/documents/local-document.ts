@@ -44,7 +44,9 @@ export class LocalDocument implements ContentView {
   readonly doc: Doc
   readonly copy = new StoredCopy(() => this.onChange())
 
-  /** Undefined while it is not known. Edits are then kept, because we may turn out to be a writer. */
+  /**
+   * Undefined while it is not known. Edits are then kept, because we may turn out to be a writer.
+   */
   role: Role | undefined
 
   /** True if `load` has found the whole content on this device. */
@@ -103,7 +105,11 @@ export class LocalDocument implements ContentView {
     }
 
     const tabId = toBase64url(crypto.getRandomValues(new Uint8Array(TAB_ID_BYTES)))
-    const earlierEdits = this.copy.load(store, content, isBookkeeping ? BOOKKEEPING_MARK + tabId : tabId)
+    const earlierEdits = this.copy.load(
+      store,
+      content,
+      isBookkeeping ? BOOKKEEPING_MARK + tabId : tabId,
+    )
     this.hadContent = content.isComplete
     this.hasQueuedFiles = content.hasQueuedFiles
 

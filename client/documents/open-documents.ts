@@ -1,6 +1,7 @@
-// Opens the replicas of a client's documents, and keeps track of them. This file and its imports are
-// what a room's document loads once its client has started. Whatever else is needed loads on demand:
-// the list of members, the catalogue with the background sync, the queue of files, and versions.
+// Opens the replicas of a client's documents, and keeps track of them. This file and its imports
+// are what a room's document loads once its client has started. Whatever else is needed loads on
+// demand: the list of members, the catalogue with the background sync, the queue of files, and
+// versions.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -309,8 +310,8 @@ export class OpenDocuments {
       return void (await replica.loadFiles())
     }
 
-    // A room's document starts the background sync only if that has work. Another tab may leave some
-    // while this one is offline or frozen, so we look whenever we have caught up.
+    // A room's document starts the background sync only if that has work. Another tab may leave
+    // some while this one is offline or frozen, so we look whenever we have caught up.
     let wasSynced = false
     const checkIfCaughtUp = () => {
       const hasCaughtUp = replica.status.isSynced && !wasSynced
@@ -356,7 +357,10 @@ export class OpenDocuments {
     const isDue = ([id, checkedAtMs]: [string, number]) =>
       !this.isOpen(id) && wallClockMs() >= checkedAtMs + DOCUMENT_KEEP_ALIVE_MS
 
-    const [strandedIds, checkDates] = await Promise.all([this.findStrandedWork(), this.listCheckDates()])
+    const [strandedIds, checkDates] = await Promise.all([
+      this.findStrandedWork(),
+      this.listCheckDates(),
+    ])
     if (strandedIds.size > 0 || [...checkDates].some(isDue)) {
       this.syncInBackground({ hasUnsentWork: true })
     }
@@ -371,8 +375,9 @@ export class OpenDocuments {
   }
 
   /**
-   * Resolves to the ids of the documents with stored edits or files that this client is not sending.
-   * Even an open document can have some, if another tab made them while this one was frozen.
+   * Resolves to the ids of the documents with stored edits or files that this client is not
+   * sending. Even an open document can have some, if another tab made them while this one was
+   * frozen.
    */
   async findStrandedWork(): Promise<Set<string>> {
     const { storage, waypost } = this.host

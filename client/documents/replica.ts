@@ -262,7 +262,8 @@ export class Replica {
 
     local.role = this.members.role
 
-    // During a move we act as another identity, whose lack of a role must not replace the stored one.
+    // During a move we act as another identity, whose lack of a role must not replace the stored
+    // one.
     if (this.#isStarted) {
       local.copy.saveRole(status.role)
       if (status.isSynced && !before?.isSynced) {
@@ -444,7 +445,9 @@ export class Replica {
 
   // ---- calls ------------------------------------------------------------------------------------
 
-  /** Runs the work between two of the machine's procedures, so that it never sees a page half read. */
+  /**
+   * Runs the work between two of the machine's procedures, so that it never sees a page half read.
+   */
   runAlone<Result>(work: () => Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
       this.dispatch({ kind: 'runAlone', work: () => work().then(resolve, reject) })
@@ -483,7 +486,9 @@ export class Replica {
     return { timeoutMs, signal, closed: this.host.signal, timeoutError }
   }
 
-  /** Resolves as soon as the condition holds. It is checked now and after every change of status. */
+  /**
+   * Resolves as soon as the condition holds. It is checked now and after every change of status.
+   */
   async until(what: string, condition: () => unknown, options?: CallOptions): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stopChecking = this.#watchStatus(() => condition() && resolve())
@@ -617,8 +622,8 @@ export class Replica {
       return
     }
 
-    // If closing cancelled the upload of a checkpoint, a document whose writers only open it briefly
-    // would never be compacted.
+    // If closing cancelled the upload of a checkpoint, a document whose writers only open it
+    // briefly would never be compacted.
     const deadlineMs = nowMs() + LONG_WAIT_MS
     const compacted = Promise.withResolvers<void>()
     const stopChecking = this.#watchStatus(() => this.status.isCompacting || compacted.resolve())

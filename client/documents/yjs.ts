@@ -338,7 +338,9 @@ export function buildUpdate(edit: (doc: Y.Doc) => void, clientID: number): Uint8
   return Y.encodeStateAsUpdate(doc)
 }
 
-/** Turns a log that nobody has checked into content. Malformed and harmful entries count as empty. */
+/**
+ * Turns a log that nobody has checked into content. Malformed and harmful entries count as empty.
+ */
 export function replayIntoDoc(log: readonly Uint8Array[]): Y.Doc {
   const updates = log.filter(isWellFormed)
   const doc = new Y.Doc()

@@ -13,7 +13,8 @@
 // 2. A procedure ends with the connection on which it was queued.
 // 3. We write only while we have read the whole log. A turn is queued only after the last one has
 //    ended, and so behind all pages that came before the answers to that one. So no edit is
-//    appended twice because its entry was still unread, and no flood of pages delays a turn for ever.
+//    appended twice because its entry was still unread, and no flood of pages delays a turn for
+//    ever.
 // 4. Edits and checkpoints are appended only while `writeAccess` is `allowed`.
 // 5. A `sync()` resolves only once its edits have been read back from the log, and everything that
 //    the edge had at the time of the call has been read too.
@@ -552,7 +553,9 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     this.#wantsTurn = true
   }
 
-  /** Uploads the entries that the edge lacks: of a new document, from peers, or after a data loss. */
+  /**
+   * Uploads the entries that the edge lacks: of a new document, from peers, or after a data loss.
+   */
   *#uploadRoster(): Steps {
     const missing = this.#members.roster.entries.slice(this.#edgeRosterVersion)
 
@@ -951,7 +954,9 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
-  /** The upload goes on beside the queue, so that edits never wait for more than one of its parts. */
+  /**
+   * The upload goes on beside the queue, so that edits never wait for more than one of its parts.
+   */
   *#compact(compaction: { isUploading: boolean }): Steps {
     if (!this.wantsCheckpoint) {
       return this.#finishCompaction('stale')

@@ -171,7 +171,9 @@ export type Answer = RequestResult | undefined
  * job may throw a `SyncFailure`, or a `WireError` for malformed data, to end the connection.
  */
 export interface SyncJobs {
-  /** Verifies and stores a page's roster entries. `complete` confirms the roster up to the edge's. */
+  /**
+   * Verifies and stores a page's roster entries. `complete` confirms the roster up to the edge's.
+   */
   readRoster(page: LogPage): Promise<'complete' | 'incomplete' | 'conflict'>
 
   /** Drops the roster entries that the edge has not confirmed. Returns true if there were any. */
@@ -238,14 +240,12 @@ export type SyncInput =
 
   /** The user has gained access, so what the edge has refused may now be allowed. */
   | { readonly kind: 'accessGained' }
-
   | { readonly kind: 'sync'; readonly call: SyncCall }
   | { readonly kind: 'changeRoster'; readonly call: RosterCall }
   | { readonly kind: 'cancel'; readonly call: SyncCall | RosterCall }
 
   /** Runs work that must not reject, after all that is queued now, and even while disconnected. */
   | { readonly kind: 'runAlone'; readonly work: () => Promise<unknown> }
-
   | { readonly kind: 'jobDone'; readonly result: unknown }
   | { readonly kind: 'jobFailed'; readonly error: unknown }
   | { readonly kind: 'checkpointEnded'; readonly result: Answer }
@@ -259,15 +259,12 @@ export type SyncEffect =
 
   /** We can no longer exchange live frames, even if the socket is still open. */
   | { readonly kind: 'edgeLost' }
-
   | { readonly kind: 'send'; readonly frame: Uint8Array; readonly expectsPage: boolean }
 
   /** Do the job, and answer with `jobDone` or `jobFailed`. */
   | { readonly kind: 'job'; readonly job: Job }
-
   | { readonly kind: 'settle'; readonly call: SyncCall | RosterCall; readonly error?: Error }
 
   /** A job has failed because of a bug. */
   | { readonly kind: 'report'; readonly error: unknown }
-
   | { readonly kind: 'status'; readonly status: SyncStatus }

@@ -63,4 +63,3 @@ export function type(doc: Y.Doc, bursts: readonly Burst[]): void {
     }
   })
 }
-

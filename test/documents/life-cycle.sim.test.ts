@@ -19,8 +19,7 @@ beforeEach(async () => {
 })
 
 const open = (userId: string, device?: string) => team.device(userId, device).open()
-const internals = (waypost: ReadyWaypost) =>
-  team.sdk.getOpenDocuments(waypost)
+const internals = (waypost: ReadyWaypost) => team.sdk.getOpenDocuments(waypost)
 const syncClosed = (tab: Tab) =>
   tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost), { isRefresh: true }))
 

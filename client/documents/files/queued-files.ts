@@ -478,8 +478,8 @@ export class QueuedFiles {
             throw error
           }
 
-          // The edge may not know a new document yet, or our key may just have been rotated. Syncing
-          // fixes both, and otherwise rejects with the real cause, such as `removed`.
+          // The edge may not know a new document yet, or our key may just have been rotated.
+          // Syncing fixes both, and otherwise rejects with the real cause, such as `removed`.
           await replica.syncEdits({ signal })
           await send(replica.members.self.accessKey)
         }

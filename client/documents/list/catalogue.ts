@@ -1,4 +1,5 @@
-// Loads, updates and syncs the catalogue. Being a document, it reaches the identity's other devices.
+// Loads, updates and syncs the catalogue. Being a document, it reaches the identity's other
+// devices.
 //
 // It is updated from two sources: the notes of this device, and the shares that the edge delivers
 // on its socket. A shared document is listed, but not downloaded until the user opens it, so other
@@ -276,8 +277,9 @@ export class Catalogue {
   }
 
   /**
-   * Resolves to the shares, oldest first. Once the catalogue is synced, the socket has delivered all
-   * of them, so we decrypt their names and update the stored list. Until then, we return that list.
+   * Resolves to the shares, oldest first. Once the catalogue is synced, the socket has delivered
+   * all of them, so we decrypt their names and update the stored list. Until then, we return that
+   * list.
    */
   async #readShares(): Promise<ReceivedShare[]> {
     const { isSynced } = this.replica.status

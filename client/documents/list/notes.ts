@@ -1,5 +1,6 @@
 // Records changes for the catalogue. Loading it for every change would be slow, so a device only
-// stores a small note, with some fields of the document's item. catalogue.ts merges the notes later.
+// stores a small note, with some fields of the document's item. catalogue.ts merges the notes
+// later.
 //
 // A note's key is `opened/<document id>/<day>/<time>/<connection id>`, so a document's notes are
 // listed oldest first, and none ever replaces another. The day tells the background sync how often

@@ -1,6 +1,6 @@
-// The client's end of one connection to a document's log. It turns the socket's frames into requests
-// with answers, verifies and decrypts the entries that arrive, and encrypts and signs those that
-// leave. It decides nothing, and never looks into an update, so the backend uses it too.
+// The client's end of one connection to a document's log. It turns the socket's frames into
+// requests with answers, verifies and decrypts the entries that arrive, and encrypts and signs
+// those that leave. It decides nothing, and never looks into an update, so the backend uses it too.
 
 import { concat, equalBytes, Writer } from '../../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../../protocol/core/base/codec.ts'
@@ -106,7 +106,11 @@ export function openLogSocket(
 
     onLost: () => lose(),
     onEnd: (error, reason) =>
-      lose({ error, isPermanent: !TEMPORARY_ENDS.includes(reason), isBan: reason === 'blacklisted' }),
+      lose({
+        error,
+        isPermanent: !TEMPORARY_ENDS.includes(reason),
+        isBan: reason === 'blacklisted',
+      }),
   })
 
   socket.start()
@@ -169,8 +173,8 @@ export class LogConnection {
   // ---- frames and requests ----------------------------------------------------------------------
 
   /**
-   * The socket treats a long silence after a frame as a sign that it is dead. With `expectsPage`, it
-   * allows time for a large answer.
+   * The socket treats a long silence after a frame as a sign that it is dead. With `expectsPage`,
+   * it allows time for a large answer.
    */
   send(frame: Uint8Array, expectsPage = false): void {
     if (this.isOpen) {
@@ -313,7 +317,11 @@ export class LogConnection {
 
     const checkpointEntry = await this.#verifyCheckpoint(page.checkpoint)
     const checkpointEnd = checkpointEntry && readLogPosition(checkpointEntry)
-    if (checkpointEnd && !page.isRestart && !rows.some((row) => isSamePosition(row, checkpointEnd))) {
+    if (
+      checkpointEnd &&
+      !page.isRestart &&
+      !rows.some((row) => isSamePosition(row, checkpointEnd))
+    ) {
       throw new SyncFailure('unverified')
     }
 
@@ -417,7 +425,9 @@ export class LogConnection {
     return this.#ownBlob !== undefined && equalBytes(this.#ownBlob.entryHash, hash)
   }
 
-  /** Every member treats content that does not decrypt as empty, so that it cannot block the log. */
+  /**
+   * Every member treats content that does not decrypt as empty, so that it cannot block the log.
+   */
   async #decrypt(entry: LogEntry, seq: number): Promise<Uint8Array> {
     const ownBlob = this.#ownBlob
     if (ownBlob !== undefined && this.#isOwnBlob(entry)) {

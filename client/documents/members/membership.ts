@@ -92,7 +92,8 @@ export class Membership implements MembersView {
     this.#save = save
 
     // Every user may open their own catalogue.
-    this.tokenScope = access.room?.name ?? (access.isCatalogue ? undefined : DOCUMENT_SCOPE + this.id)
+    this.tokenScope =
+      access.room?.name ?? (access.isCatalogue ? undefined : DOCUMENT_SCOPE + this.id)
   }
 
   // ---- our role and keys ------------------------------------------------------------------------
@@ -138,7 +139,9 @@ export class Membership implements MembersView {
   get lacksEnvelope(): boolean {
     // Until we have a slot of our own, we read with that of our invitation or a former identity.
     const ownKeys = [this.self, this.invitation, ...this.former]
-    const location = ownKeys.map((keys) => keys && this.roster.find(keys.id)).find(Boolean)?.envelope
+    const location = ownKeys
+      .map((keys) => keys && this.roster.find(keys.id))
+      .find(Boolean)?.envelope
 
     return location !== undefined && this.roster.envelopeAt(location) === undefined
   }
@@ -206,14 +209,17 @@ export class Membership implements MembersView {
     // Their signatures were verified when they arrived. An entry that `dropUnconfirmed` has left in
     // storage may no longer fit the chain, and is skipped.
     const encoded = stored.filter(([key]) => key !== this.#confirmedKey)
-    for (const entry of await Promise.all(encoded.map(([, bytes]) => this.signatures.parse(bytes)))) {
+    for (const entry of await Promise.all(
+      encoded.map(([, bytes]) => this.signatures.parse(bytes)),
+    )) {
       const change = roster.planChange(entry)
       if (change !== undefined) {
         roster.apply(entry, change)
       }
     }
 
-    this.#confirmedVersion = 1 + roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
+    this.#confirmedVersion =
+      1 + roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
 
     if (roster.version > 0 || creation === undefined) {
       return this.#openKeys()

@@ -48,10 +48,7 @@ export class RosterChanges {
 
   // ---- granting access --------------------------------------------------------------------------
 
-  async invite(
-    guest: MemberKeys,
-    role: DocumentRole,
-  ): Promise<LogEntry | undefined> {
+  async invite(guest: MemberKeys, role: DocumentRole): Promise<LogEntry | undefined> {
     if (this.#roster.slots.some(({ id }) => equalBytes(id, guest.id))) {
       return undefined
     }

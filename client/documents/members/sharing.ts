@@ -45,8 +45,8 @@ export class Sharing {
   async listPeerIds(userId: string): Promise<string[]> {
     const { users } = this
 
-    // This device remembers (pins) one identity for each user. If the directory has a newer one, that
-    // awaits the application's approval.
+    // This device remembers (pins) one identity for each user. If the directory has a newer one,
+    // that awaits the application's approval.
     const pinned = await users.requirePin(userId, { bypassCache: true })
     const unapproved = pinned.change
     const identities = unapproved === undefined ? [pinned] : [pinned, unapproved]

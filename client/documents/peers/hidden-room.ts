@@ -26,7 +26,8 @@ export async function joinHiddenRoom(
 ): Promise<() => void> {
   const { host } = replica
 
-  // Everybody in the room, the document's members among them, and those who have left but still count.
+  // Everybody in the room, the document's members among them, and those who have left but still
+  // count.
   const peers = new Map<string, Endpoint>()
   const members = new Map<string, Endpoint>()
   const departed = new Map<string, Endpoint>()
@@ -70,8 +71,8 @@ export async function joinHiddenRoom(
         return false
       }
 
-      // A new member can arrive before the entry that adds it, so we report everybody. The roster is
-      // checked for each message anyway.
+      // A new member can arrive before the entry that adds it, so we report everybody. The roster
+      // is checked for each message anyway.
       const { id, connectionId } = peer
       peers.set(connectionId, peer)
       departed.delete(connectionId)
@@ -115,7 +116,11 @@ export async function joinHiddenRoom(
 }
 
 /** Decides about a peer that has left. Only an edge with access control states a peer's access. */
-function stillCounts(host: FeatureHost, peer: Endpoint, { isInterrupted }: { isInterrupted: boolean }) {
+function stillCounts(
+  host: FeatureHost,
+  peer: Endpoint,
+  { isInterrupted }: { isInterrupted: boolean },
+) {
   const isPresumedRevoked = peer.access !== undefined && !isInterrupted
   return getLinks(host).find(peer)?.isReachable === true && !isPresumedRevoked
 }

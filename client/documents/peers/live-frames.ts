@@ -146,7 +146,10 @@ export class LiveFrames {
   }
 
   /** Sends nothing if we are alone, or if `seal` resolves to undefined. */
-  #sendToEdge(kind: 'edit' | 'presence', seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>) {
+  #sendToEdge(
+    kind: 'edit' | 'presence',
+    seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
+  ) {
     if (this.otherClientCount === 0) {
       return
     }
@@ -171,7 +174,9 @@ export class LiveFrames {
     return local.apply(updates, this.peers?.isActive && !local.hasDiverged ? forward : undefined)
   }
 
-  /** Applies an edit that is not in the log yet, and keeps it in case its author fails to append. */
+  /**
+   * Applies an edit that is not in the log yet, and keeps it in case its author fails to append.
+   */
   applyUnlogged(update: Uint8Array, source: 'edge' | SyncPeer, mayBeOwn: boolean): void {
     const { local, machine, members } = this.#replica
     if (local.isDamaged) {
@@ -216,7 +221,11 @@ export class LiveFrames {
         const { self } = presence
         const sender = parseSender(payload)
         if (self !== undefined && self.id === sender?.id) {
-          presence.identify({ ...self, userId: sender.userId ?? self.userId, claims: sender.claims })
+          presence.identify({
+            ...self,
+            userId: sender.userId ?? self.userId,
+            claims: sender.claims,
+          })
         }
         return
       }
@@ -244,7 +253,11 @@ export class LiveFrames {
         }
 
         const use = presenceUse(sender.id)
-        return presence.receive(number, sender, await this.#decrypt((keys) => keys.open(use, relayed.sealed)))
+        return presence.receive(
+          number,
+          sender,
+          await this.#decrypt((keys) => keys.open(use, relayed.sealed)),
+        )
       }
 
       default:
@@ -312,7 +325,9 @@ export class LiveFrames {
   }
 }
 
-/** Runs the first call at once, and combines further calls within the period into one at its end. */
+/**
+ * Runs the first call at once, and combines further calls within the period into one at its end.
+ */
 function throttle(periodMs: number, run: () => void): () => void {
   let nextAtMs = 0
   let isWaiting = false

@@ -22,7 +22,13 @@ import { deriveDocumentKey } from '../../../protocol/documents/crypto/derive-key
 import { type EpochKeys, presenceUse } from '../../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../../protocol/documents/entry.ts'
 import { invitationExpiresAtMs } from '../../../protocol/documents/roster-slot.ts'
-import { type Endpoint, type FeatureHost, loadCode, oncePer, wallClockMs } from '../../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  loadCode,
+  oncePer,
+  wallClockMs,
+} from '../../core/index.ts'
 import {
   extendCore,
   getConnectivity,
@@ -93,7 +99,9 @@ const getSharedLinks = oncePer((host: FeatureHost) => {
 
   host.peers.onMessage((from, bytes) => tellEach((document) => document.receiveOnLink(from, bytes)))
   getRooms(host).onMembersChange(() => tellEach((document) => document.followRoom()))
-  extendCore(host, { onBlockChange: () => tellEach(({ replica }) => replica.live.presence.refresh()) })
+  extendCore(host, {
+    onBlockChange: () => tellEach(({ replica }) => replica.live.presence.refresh()),
+  })
 
   return { documents, linked }
 })
@@ -267,7 +275,9 @@ export class PeerSync {
 
   // ---- what a peer may do -----------------------------------------------------------------------
 
-  /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined if we do not know. */
+  /**
+   * Returns the rights that the peer lacks, as bits of `DENIED`, or undefined if we do not know.
+   */
   #findDeniedRights({ kind, endpoint }: SyncPeer): number | undefined {
     const { host, members } = this.replica
     const inRoom = kind === 'peer' ? this.#findInRoom(endpoint) : undefined
@@ -323,7 +333,9 @@ export class PeerSync {
     const invitation = this.replica.members.roster.signerOf(entry)?.invitation
     const isFromAdmin = this.#maySyncWith(peer) && this.#findListedRole(peer) === 'admin'
 
-    return invitation === undefined || isFromAdmin || wallClockMs() <= invitationExpiresAtMs(invitation)
+    return (
+      invitation === undefined || isFromAdmin || wallClockMs() <= invitationExpiresAtMs(invitation)
+    )
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -355,7 +367,12 @@ export class PeerSync {
 
     if (this.#maySyncWith(peer)) {
       const { version } = members.roster
-      this.#send(peer, { kind, version, isOffline: live.isCutOff, stateVector: encodeStateVector(doc) })
+      this.#send(peer, {
+        kind,
+        version,
+        isOffline: live.isCutOff,
+        stateVector: encodeStateVector(doc),
+      })
     }
   }
 
@@ -465,7 +482,10 @@ export class PeerSync {
   }
 
   /** Sends the peer what it lacks. */
-  async #answer(peer: SyncPeer, { kind, version, isOffline, stateVector }: Greeting): Promise<void> {
+  async #answer(
+    peer: SyncPeer,
+    { kind, version, isOffline, stateVector }: Greeting,
+  ): Promise<void> {
     const { doc, local, live, status } = this.replica
     peer.greeting = { isOffline }
     peer.rosterVersion = version
@@ -474,8 +494,8 @@ export class PeerSync {
       this.#greet(peer, 'answer')
     }
 
-    // The Y.Doc may have edits that we must keep to ourselves. We send even an empty update, because
-    // it carries the roster entries that the peer lacks.
+    // The Y.Doc may have edits that we must keep to ourselves. We send even an empty update,
+    // because it carries the roster entries that the peer lacks.
     const hasOnlyLoggedEdits = local.copy.pending.size === 0
     const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || status.writeAccess === 'allowed')
     await this.#sendUpdate(peer, mayShare ? encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE)
@@ -494,7 +514,9 @@ export class PeerSync {
 
     if (roster.length > 0) {
       const isAllowed = (entry: LogEntry) => this.#acceptsRosterEntry(peer, entry)
-      await replica.runAlone(async () => replica.status.hasRosterConflict || members.add(roster, isAllowed))
+      await replica.runAlone(
+        async () => replica.status.hasRosterConflict || members.add(roster, isAllowed),
+      )
     }
 
     // Knowing a group's current keys is the only proof that the sender still has access.
@@ -515,7 +537,9 @@ export class PeerSync {
 
       // Only the application's room names its members' users.
       const inRoom = members.room && this.#findInRoom(peer.endpoint)
-      const sender = inRoom ? toContact(inRoom) : { id, userId: getExtensions(host).userOfKey?.(id) }
+      const sender = inRoom
+        ? toContact(inRoom)
+        : { id, userId: getExtensions(host).userOfKey?.(id) }
 
       if (encoded !== undefined && isAccepted && this.#receivers.includes(peer)) {
         live.presence.receive(connectionId, { ...sender, connectionId }, encoded)

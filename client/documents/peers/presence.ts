@@ -3,8 +3,8 @@
 //
 // A presence reaches us by a *route*: another socket at the edge, or a link. The route proves who
 // has sent it, and the sender's id is part of the encryption, so neither a member nor the edge can
-// pass off a presence as somebody else's. There are no timers: a peer is listed until its last route
-// closes. It has two while it or this client is losing or regaining the edge.
+// pass off a presence as somebody else's. There are no timers: a peer is listed until its last
+// route closes. It has two while it or this client is losing or regaining the edge.
 
 import { isServerUser } from '../../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
@@ -74,7 +74,12 @@ export class DocumentPresence {
   /** Says who this client is, which makes it visible to the others. */
   identify(sender: Sender): void {
     const isServer = isServerUser(sender)
-    this.self = { ...sender, isSelf: true, isServer, presence: this.ownPresence } as RoomSelf<Presence>
+    this.self = {
+      ...sender,
+      isSelf: true,
+      isServer,
+      presence: this.ownPresence,
+    } as RoomSelf<Presence>
     this.events.emit('presence', this.ownPresence)
   }
 

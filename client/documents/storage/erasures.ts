@@ -1,7 +1,13 @@
-// Deletes documents from this device: one whose deletion has been verified, or several to free space.
+// Deletes documents from this device: one whose deletion has been verified, or several to free
+// space.
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
-import { documentIdInKey, type FeatureHost, getFeatureHost, type Storage } from '../../core/index.ts'
+import {
+  documentIdInKey,
+  type FeatureHost,
+  getFeatureHost,
+  type Storage,
+} from '../../core/index.ts'
 import type { Replica } from '../replica.ts'
 import { FOLDERS, MARK, queueFolder } from './keys.ts'
 
@@ -57,7 +63,9 @@ async function erase(replica: Replica, { keepsWork }: { keepsWork: boolean }): P
 
   const folders = [FOLDERS.log, FOLDERS.roster, ...(keepsWork ? [] : [FOLDERS.pending])]
   const entries = await storage.listTogether(folders.map((folder) => `${folder}${id}/`))
-  const shortcuts = (await storage.list(FOLDERS.shortcut)).filter(([, to]) => equalBytes(to, utf8(id)))
+  const shortcuts = (await storage.list(FOLDERS.shortcut)).filter(([, to]) =>
+    equalBytes(to, utf8(id)),
+  )
 
   const changes = toDeletions([...entries, ...shortcuts, [FOLDERS.checked + id]])
   await storage.commit(changes.set(FOLDERS.deleted + id, MARK))

@@ -6,7 +6,12 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type Lazy, lazy } from '../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { passwordSeed } from '../../../protocol/documents/crypto/password.ts'
-import { oncePer, QUEUED_FILES_FOLDER, UNSENT_EDITS_FOLDER, type Waypost } from '../../core/index.ts'
+import {
+  oncePer,
+  QUEUED_FILES_FOLDER,
+  UNSENT_EDITS_FOLDER,
+  type Waypost,
+} from '../../core/index.ts'
 import { requireSubtle } from '../../core/internals.ts'
 import type { DocumentTarget } from '../document-url.ts'
 
@@ -39,7 +44,9 @@ export const FOLDERS = {
   /** Followed by a room's name. It holds the id and the key of that room's document. */
   roomKey: 'roomKey/',
 
-  /** Followed by a peer id. Marks an identity whose catalogue shows that it has replaced another. */
+  /**
+   * Followed by a peer id. Marks an identity whose catalogue shows that it has replaced another.
+   */
   successor: 'successor/',
 } as const
 
@@ -70,7 +77,9 @@ export async function toShortcutKey(
 
 const SEEDS_IN_MEMORY_MAX = 256
 
-const getSeeds = oncePer((_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX))
+const getSeeds = oncePer(
+  (_: Waypost) => new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX),
+)
 
 /** Stretching a guessable password is slow on purpose, so a client does it only once. */
 export async function derivePasswordSeed(

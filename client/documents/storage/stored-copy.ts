@@ -138,7 +138,10 @@ export class StoredCopy {
 
   /** `onCommit` is called after each attempt to commit, even a failed one. */
   constructor(onCommit: () => void) {
-    this.#writes = new WriteBuffer((changes) => (this.store as DocumentStore).commit(changes), onCommit)
+    this.#writes = new WriteBuffer(
+      (changes) => (this.store as DocumentStore).commit(changes),
+      onCommit,
+    )
   }
 
   /**

@@ -6,10 +6,10 @@
 // exist side by side were therefore written concurrently, and only those are compared, using a
 // hybrid logical clock.
 
-import type { Doc, YMap } from '../yjs.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { checkChoice, checkOptions, Listeners } from '../../core/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from '../api.ts'
+import type { Doc, YMap } from '../yjs.ts'
 import { checkViewArguments } from './view-arguments.ts'
 
 /**

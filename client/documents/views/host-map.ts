@@ -15,7 +15,6 @@
 // A modified client can put anything into the array. That must neither break reading, nor keep
 // later hosts from writing.
 
-import type { Doc, YArray } from '../yjs.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -30,6 +29,7 @@ import {
 } from '../../../protocol/documents/host-writes.ts'
 import { Listeners, type Room } from '../../core/index.ts'
 import type { HostMap, HostMapChange, ReadonlyHostMap, SharedDocument } from '../api.ts'
+import type { Doc, YArray } from '../yjs.ts'
 import { checkViewArguments } from './view-arguments.ts'
 
 type AnyValues = Record<string, unknown>

@@ -1,7 +1,7 @@
 // Checks the arguments that `fields()` and `hostMap()` have in common.
 
-import type { Doc } from '../yjs.ts'
 import type { SharedDocument } from '../api.ts'
+import type { Doc } from '../yjs.ts'
 
 /** Returns the document's Y.Doc. Throws a TypeError unless it is given a document and a name. */
 export function checkViewArguments(

@@ -1,12 +1,13 @@
-// The backend's client of a room's document, of which it is the creator and the only admin. It reads
-// and appends the log, and changes the roster. protocol/documents/README.md defines the terms.
+// The backend's client of a room's document, of which it is the creator and the only admin. It
+// reads and appends the log, and changes the roster. protocol/documents/README.md defines the
+// terms.
 //
 // It never lets Yjs parse what others have written, because a malicious writer can make that take
 // minutes, and the backend serves every room. The caller of `read` does that (../documents.ts).
 //
 // Calls run one after another. Each first reads the pages that have arrived, and starts over if the
-// connection ends. All keys are derived from the backend's identity and from the roster, so any step
-// can be repeated after a crash.
+// connection ends. All keys are derived from the backend's identity and from the roster, so any
+// step can be repeated after a crash.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { decode, encode, u64 } from '../../../protocol/core/base/codec.ts'
@@ -124,7 +125,9 @@ export class RoomLog {
   /** The edits that wait for their turn, and that further ones can still join. */
   #batch: { updates: Uint8Array[]; bytes: number; stored: Promise<void> } | undefined
 
-  /** The seq of the checkpoint that the edge wants replaced, until `read` passes that request on. */
+  /**
+   * The seq of the checkpoint that the edge wants replaced, until `read` passes that request on.
+   */
   #requestedBase: number | undefined
 
   #checkpointUpload: Promise<void> | undefined
@@ -170,7 +173,8 @@ export class RoomLog {
       this.#unsaved.set(key, bytes),
     )
 
-    // We cannot recognise harmful entries, so a rotation retains all. Each device skips them itself.
+    // We cannot recognise harmful entries, so a rotation retains all. Each device skips them
+    // itself.
     this.#changes = new RosterChanges(this.#members, () => this.#rows)
   }
 
@@ -301,8 +305,8 @@ export class RoomLog {
   // ---- the roster -------------------------------------------------------------------------------
 
   /**
-   * An epoch is named by a hash rather than by its number. The hash covers the document's id and the
-   * random keys of the epoch, so no seed is used twice, even after a restore from a backup.
+   * An epoch is named by a hash rather than by its number. The hash covers the document's id and
+   * the random keys of the epoch, so no seed is used twice, even after a restore from a backup.
    */
   get epoch(): RoomEpoch {
     const { id, roster } = this.#members
@@ -356,7 +360,9 @@ export class RoomLog {
 
   // ---- running calls ----------------------------------------------------------------------------
 
-  /** Catches up and runs the work, again and again while that throws a failure without a problem. */
+  /**
+   * Catches up and runs the work, again and again while that throws a failure without a problem.
+   */
   #call<Result>(what: string, work: Work<Result>): Promise<Result> {
     const run = async (signal: AbortSignal) => {
       for (let attempt = 0; ; attempt++) {
@@ -384,7 +390,9 @@ export class RoomLog {
     return within(what, limits, (signal) => this.#calls.run(() => run(signal)))
   }
 
-  /** The work sees all that the edge had at the time of this call. Waiting calls share a round trip. */
+  /**
+   * The work sees all that the edge had at the time of this call. Waiting calls share a round trip.
+   */
   #callAfterRoundTrip<Result>(what: string, work: Work<Result>): Promise<Result> {
     const roundTrips = this.#roundTrips
     const number = ++roundTrips.requested
@@ -599,7 +607,9 @@ export class RoomLog {
     }
   }
 
-  /** Undoes the deletion if we are here for that. Otherwise it erases our roster, and ends the log. */
+  /**
+   * Undoes the deletion if we are here for that. Otherwise it erases our roster, and ends the log.
+   */
   async #handleDeletion(connection: LogConnection, page: LogPage): Promise<Uint8Array> {
     if (this.#purpose === 'undelete' && !page.isDeletionFinal) {
       const result = await connection.append({ entry: await this.#changes.undelete() })

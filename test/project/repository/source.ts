@@ -119,7 +119,9 @@ export const importsOf = oncePerSource((source): readonly Import[] => {
   const found: Import[] = []
   const add = (node: Node, specifier: Node | undefined): void => {
     if (specifier !== undefined && is.isStringLiteral(specifier)) {
-      const isStatic = /^(import|export) (?!type )/.test(source.text.slice(node.getStart(source.tree), node.end))
+      const isStatic = /^(import|export) (?!type )/.test(
+        source.text.slice(node.getStart(source.tree), node.end),
+      )
       found.push({ specifier: specifier.text, line: lineOf(source, node), isStatic })
     }
   }
