@@ -103,6 +103,9 @@ export class ClientHandle implements ApplicationSide {
   loginRequest: FirstRequest | undefined
   /** Work that the user is waiting for, and that the start should not compete with. */
   urgentWork: Promise<unknown> = Promise.resolve()
+  /** Documents set this, because `signOut()` cannot find such edits in the storage. */
+  hasEditsInMemory?: () => boolean
+
   readonly #startClient: StartClient
   #starting: Promise<void> | undefined
   #isSigningOut = false

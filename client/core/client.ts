@@ -42,6 +42,7 @@ export interface ApplicationSide {
   readonly scope: { readonly listeners: Listeners<ClientEvents> }
   readonly channels: Channels<Contact>
   readonly sender: ClientSender
+  hasEditsInMemory?(): boolean
   /** Closes the application's handles. */
   onClosing(error: WaypostError | undefined): void
   onClosed(error: WaypostError | undefined): void
@@ -84,7 +85,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** What new calls fail with after closing. It is `closed` only if no failure is to blame. */
   closedError: WaypostError | undefined
 
-  readonly #application: ApplicationSide
+  readonly application: ApplicationSide
   /** Does its work only once, however often it is called. */
   readonly #startVerifying: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
@@ -101,7 +102,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     startVerifying: () => Promise<void>,
   ) {
     this.parts = parts
-    this.#application = application
+    this.application = application
     this.api = application.api
     this.listeners = application.scope.listeners
     this.sender = application.sender
@@ -309,7 +310,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.features?.abort(error)
 
     // If we close during our start, the application gets the error with which that fails instead.
-    const application = this.#application.shared.isReady ? this.#application : undefined
+    const application = this.application.shared.isReady ? this.application : undefined
 
     // The rooms keep their sockets open until the peers have learnt that our streams have ended.
     const streamsClosed = this.streams?.close()

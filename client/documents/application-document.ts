@@ -25,6 +25,7 @@ import {
   delayClientUntil,
   delayClose,
   type EarlyStorage,
+  getClientHandle,
   getOpenHandle,
   ignoreStorageFailure,
   keepTrying,
@@ -116,6 +117,11 @@ export const getApplicationDocuments = oncePer((waypost: Waypost) => {
     }
   }
 
+  getClientHandle(waypost, 'openDocument').hasEditsInMemory = () =>
+    [...documents].some(({ local, resource }) => {
+      return !resource.closed.aborted && local.hasUnsentEdits && !local.copy.isStored
+    })
+
   waypost.signal.addEventListener('abort', () => delayClose(waypost, closeAll()))
   return documents
 })
@@ -132,7 +138,12 @@ export class ApplicationDocument {
   /** `status` also fires after the first stage of closing, unlike the resource's events. */
   readonly events = new Listeners<{ status(): void }>('document', ['status'])
 
+  /** These are set by the second and the third step. */
+  replica: Replica | undefined
   engine: Engine | undefined
+
+  /** Resolves after the second step, to the function that takes the third. */
+  readonly whenStarted: Promise<() => Promise<Engine>>
 
   /** Rejects if we end before we are admitted. */
   readonly whenAdmitted: Promise<Engine>
@@ -142,9 +153,6 @@ export class ApplicationDocument {
 
   /** Ends the three steps. That may be later than the resource's end, for the sake of edits. */
   readonly #givingUp = new AbortController()
-
-  readonly #starting: Promise<() => Promise<Engine>>
-  #replica: Replica | undefined
 
   /** Open from the first step until the client's storage has taken its place. */
   #earlyStorage: EarlyStorage | undefined
@@ -190,12 +198,12 @@ export class ApplicationDocument {
     getApplicationDocuments(waypost).add(this)
 
     resource.onEnd = (error) => this.#close(error)
-    resource.timeoutError = () => resource.error ?? this.#replica?.connectionError
+    resource.timeoutError = () => resource.error ?? this.replica?.connectionError
 
-    this.#starting = this.#start(
+    this.whenStarted = this.#start(
       predecessor || earlierEnd ? Promise.all([predecessor, earlierEnd]) : undefined,
     )
-    this.whenAdmitted = this.#starting.then((admit) => admit())
+    this.whenAdmitted = this.whenStarted.then((admit) => admit())
     this.whenAdmitted.catch((error) => resource.end(error))
   }
 
@@ -204,7 +212,7 @@ export class ApplicationDocument {
   /** An editor that follows the role must stop once a failure has ended all saving. */
   get role(): Role | undefined {
     const hasFailed = this.resource.closed.aborted && this.resource.error !== undefined
-    return hasFailed ? undefined : (this.#replica?.status ?? this.local).role
+    return hasFailed ? undefined : (this.replica?.status ?? this.local).role
   }
 
   /** True if an editor may be attached, whose edits must be saved after syncing has stopped. */
@@ -261,7 +269,7 @@ export class ApplicationDocument {
   /** Keeps the current error if the new one says the same, so that retries cause no events. */
   #findError(): WaypostError | undefined {
     const current = this.resource.error
-    const error = this.#replica ? this.#findReplicaError(this.#replica) : this.#findLocalError()
+    const error = this.replica ? this.#findReplicaError(this.replica) : this.#findLocalError()
 
     return error?.message === current?.message ? current : error
   }
@@ -293,13 +301,12 @@ export class ApplicationDocument {
 
   // ---- starting ---------------------------------------------------------------------------------
 
-  /** Takes the first two steps, and resolves to the function that takes the third. */
   async #start(predecessor: Promise<unknown> | undefined): Promise<() => Promise<Engine>> {
     const { target, local, resource } = this
     const { signal } = this.#givingUp
     const waypost = this.#waypost
 
-    const clientReady = this.#followClient()
+    const clientReady = this.#followClient(signal)
     clientReady.catch(() => {}) // It is awaited below, unless we have ended by then.
 
     if (predecessor !== undefined) {
@@ -339,12 +346,12 @@ export class ApplicationDocument {
     }
 
     const { replica, admit } = await documents.open(found, this.#settings, local, this.presence)
-    this.#replica = replica
+    this.replica = replica
     replica.events.add('status', () => {
       this.engine?.members?.followStatus()
       this.#update()
     })
-    void local.copy.commit().then(() => this.#closeEarlyStorage())
+    void local.copy.commit().then(() => this.#earlyStorage?.close())
     this.#forgetRecoveredLosses()
 
     return async () => {
@@ -366,8 +373,7 @@ export class ApplicationDocument {
   }
 
   /** Resolves when the client is ready. Until then, we fail and close when it does. */
-  #followClient(): Promise<void> {
-    const { signal } = this.#givingUp
+  #followClient(signal: AbortSignal): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
 
     getOpenHandle(this.#waypost, 'openDocument').follow(signal, ({ state, error, isReady }) => {
@@ -447,36 +453,39 @@ export class ApplicationDocument {
     return id && { store, content: await readStoredContent(store, new TextDecoder().decode(id)) }
   }
 
-  #closeEarlyStorage(): Promise<void> | undefined {
-    return this.#earlyStorage?.close()
-  }
-
   // ---- closing ----------------------------------------------------------------------------------
 
   async #close(error: WaypostError | undefined): Promise<void> {
     const { local, resource } = this
-    const started = Promise.allSettled([this.#starting])
+    const started = Promise.allSettled([this.whenStarted])
 
     // Only a replica can save these edits. It can start even while the client is closing.
     const needsReplica = local.hasEditsAtRisk && error === undefined && !resource.client?.isIdle
-    if (this.#replica === undefined && needsReplica) {
+    if (this.replica === undefined && needsReplica) {
       await withDeadline(started, CLOSE_WAIT_MS, () => {})
     }
 
     this.#givingUp.abort(resource.closed.reason)
-    if (this.#replica === undefined) {
+    if (this.replica === undefined) {
       await withDeadline(
         started,
         LOADING_WAIT_MS,
-        () => void started.then(() => this.#replica?.close()),
+        () => void started.then(() => this.replica?.close()),
       )
     }
 
-    await (this.#replica ?? local).close()
-    await this.#closeEarlyStorage()
+    await this.replica?.close()
+
+    // If the device's storage hangs, `saved` stays `memory`.
+    const stored = local.close().then(() => this.#earlyStorage?.close())
+    await withDeadline(stored, this.replica ? LOADING_WAIT_MS : CLOSE_WAIT_MS, () => {})
+
+    if (this.replica === undefined && local.hasUnsentEdits && local.copy.isStored) {
+      this.#sendInBackground()
+    }
 
     // A Y.Doc that had diverged before it was passed to us has lost nothing here.
-    const wasRefusedAsDiverged = this.#replica === undefined && error?.code === 'discarded'
+    const wasRefusedAsDiverged = this.replica === undefined && error?.code === 'discarded'
     if (local.hasEditsAtRisk && !wasRefusedAsDiverged) {
       this.#loss = this.#describeLoss(error)
     } else {
@@ -484,8 +493,17 @@ export class ApplicationDocument {
     }
   }
 
+  /** If the client or its code fails, the edits wait on the device for the next page. */
+  #sendInBackground(): void {
+    const waypost = this.#waypost
+
+    Promise.all([loadEngine(), this.#followClient(waypost.signal)])
+      .then(([code]) => code.getOpenDocuments(waypost).syncInBackground({ hasUnsentWork: true }))
+      .catch(() => {})
+  }
+
   #describeLoss(closedBy: WaypostError | undefined): WaypostError {
-    const replica = this.#replica
+    const replica = this.replica
     const isEvicted = this.local.copy.store?.isEvicted()
     const cause =
       replica && !isEvicted

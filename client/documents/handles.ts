@@ -315,15 +315,18 @@ function createCommonApi(
       }),
 
     discardUnsent: async () => {
-      // Unless files are waiting, this needs nothing but the device.
-      const engine = local.hasQueuedFiles
-        ? await run('discardUnsent', {}, async (it) => it)
-        : undefined
+      // This needs the stored copy, and a replica if files are waiting, but not the edge.
+      if (local.copy.id === undefined || local.hasQueuedFiles) {
+        lifetime.resource.client?.start()
+        await within('discardUnsent', { closed: source.resource.closed }, () => source.whenStarted)
+      }
+
       if (source.resource.closed.aborted) {
         throw new WaypostError('closed', 'the document is closed')
       }
 
-      await local.discard(async () => (await engine?.replica.loadFiles())?.discard())
+      const files = local.hasQueuedFiles ? await source.replica?.loadFiles() : undefined
+      await local.discard(async () => files?.discard())
     },
   }
 }

@@ -41,6 +41,8 @@ import { applyAsEdit, buildUpdate, type Doc, hasContent, onNextEdit } from './yj
 /** After these, the edge does not let this client read the document. */
 const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['removed', 'deleted', 'refused']
 
+const WORK_CHECK_PERIOD_MS = 600_000
+
 export const getOpenDocuments = oncePer(
   (waypost: Waypost) => new OpenDocuments(getFeatureHost(waypost, 'documents')),
 )
@@ -56,6 +58,7 @@ export class OpenDocuments {
   erasing: Promise<unknown> = Promise.resolve()
 
   #usesBackgroundSync = false
+  #workTimer: ReturnType<typeof setInterval> | undefined
 
   constructor(host: FeatureHost) {
     this.host = host
@@ -234,9 +237,11 @@ export class OpenDocuments {
     const initialUpdate = initial && !wasDeleted && (await this.buildInitialUpdate(initial))
     const replica = await this.load(access, { schema, presence }, local)
 
+    // Every device can make the initial content, so it does not count as begun here.
     const isNewHere = !local.hadContent && local.copy.rows.length === 0
-    if (initialUpdate && isNewHere && local.role !== 'read') {
-      applyAsEdit(local.doc, initialUpdate)
+    if (initialUpdate && isNewHere && local.role !== 'read' && local.apply([initialUpdate])) {
+      local.copy.addPending(initialUpdate, { isBookkeeping: true })
+      local.onChange()
     }
 
     // This makes us visible to the others.
@@ -244,9 +249,11 @@ export class OpenDocuments {
     presence.identify({ id, connectionId, userId })
 
     // The catalogue is told once we know our role, and again at the end, when the size is known.
+    // Without a role, it is told only of edits, which the background sync must be able to find.
     const opening = { schema, openedAtMs: Date.now(), isUnlisted: !listed, ...origin }
     const noteOpening = () => {
-      if (local.role !== undefined && !ACCESS_PROBLEMS.includes(replica.status.syncProblem)) {
+      const isWorthListing = local.role !== undefined || local.hasUnsentEdits
+      if (isWorthListing && !ACCESS_PROBLEMS.includes(replica.status.syncProblem)) {
         const bytes = local.copy.rows.reduce((sum, { update }) => sum + update.length, 0)
         const fate = { isRemoved: false, isDeleted: false, isUnopened: false }
         this.notes.add(access, { ...opening, ...fate, bytes })
@@ -255,6 +262,10 @@ export class OpenDocuments {
 
     this.start(replica)
     noteOpening()
+
+    if (host.self.isPersistent && access.room !== undefined) {
+      this.#watchForBackgroundWork()
+    }
 
     replica.signal.addEventListener('abort', () => {
       noteOpening()
@@ -307,23 +318,8 @@ export class OpenDocuments {
     // `attach()` works offline, when it would be too late to download its code.
     if (replica.members.room === undefined) {
       this.syncInBackground()
-      return void (await replica.loadFiles())
+      await replica.loadFiles()
     }
-
-    // A room's document starts the background sync only if that has work. Another tab may leave
-    // some while this one is offline or frozen, so we look whenever we have caught up.
-    let wasSynced = false
-    const checkIfCaughtUp = () => {
-      const hasCaughtUp = replica.status.isSynced && !wasSynced
-      wasSynced = replica.status.isSynced
-
-      if (hasCaughtUp) {
-        this.#syncIfThereIsWork().catch(this.host.report.failure('syncing in the background'))
-      }
-    }
-
-    replica.events.add('status', checkIfCaughtUp)
-    checkIfCaughtUp()
   }
 
   // ---- closed documents -------------------------------------------------------------------------
@@ -351,6 +347,28 @@ export class OpenDocuments {
 
     return new code.BackgroundSync(this)
   })
+
+  /**
+   * A room's document starts the background sync only if that has work. Another tab can leave some
+   * at any time, so we keep looking.
+   */
+  #watchForBackgroundWork(): void {
+    const { signal, report } = this.host
+    const check = () => {
+      if (!this.#usesBackgroundSync) {
+        this.#syncIfThereIsWork().catch(report.failure('syncing in the background'))
+      }
+    }
+
+    if (this.#workTimer === undefined && !signal.aborted) {
+      this.#workTimer = setInterval(check, WORK_CHECK_PERIOD_MS)
+      signal.addEventListener('abort', () => clearInterval(this.#workTimer))
+      check()
+
+      // The timer must not keep a Node process alive.
+      ;(this.#workTimer as { unref?: () => void }).unref?.()
+    }
+  }
 
   /** There is work if a closed document has unsent edits, or is due to be renewed at the edge. */
   async #syncIfThereIsWork(): Promise<void> {

@@ -1104,7 +1104,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return undefined
     }
     if (writeAccess === 'read-only') {
-      return [...this.#copy.pending].some(({ isOwn }) => isOwn) ? writeAccess : undefined
+      const hasOwnEdits = [...this.#copy.pending].some(({ isOwn }) => isOwn)
+      return hasOwnEdits && this.#members.role === 'read' ? writeAccess : undefined
     }
 
     return this.#schedule.allowances.isRepairPaused(this.#nowMs) ? 'quota' : this.#writeProblem

@@ -111,6 +111,7 @@ export interface SyncStatus {
   /** True if the document will not sync again unless it is reopened. */
   readonly hasEnded: boolean
 
+  /** The content's own fields. They are repeated here, so that a change of them is reported too. */
   readonly saved: Place
   readonly ownWorkSaved: Place
 

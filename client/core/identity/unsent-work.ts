@@ -51,6 +51,10 @@ export async function waitUntilSent(
     await sleep(UNSENT_POLL_MS)
 
     unsent = await describeUnsentWork(hooks, getStorage)
+    if (unsent.length === 0 && client.application.hasEditsInMemory?.()) {
+      unsent = ['edits that it could not store']
+    }
+
     if (unsent.length === 0) {
       return
     }

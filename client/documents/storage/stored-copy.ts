@@ -22,7 +22,7 @@ import { type Changes, type StorageEntry, WriteBuffer } from '../../core/interna
 import type { Role } from '../api.ts'
 import { findHarmfulUpdates, mergeInHalves } from '../yjs.ts'
 import { Coverage } from './coverage.ts'
-import { FOLDERS, MARK, queueFolder } from './keys.ts'
+import { FOLDERS, queueFolder } from './keys.ts'
 
 /**
  * Every keystroke adds a pending update. We merge the small ones this often, so that a document
@@ -81,7 +81,11 @@ export async function readStoredContent(store: DocumentStore, id: string): Promi
   const rows = below(`${logFolder}rows/`).map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
   const pending = below(FOLDERS.pending)
   const role = below(`${logFolder}role`)[0]?.[1]
-  const hasSynced = below(`${logFolder}synced`).length > 0
+
+  // Another tab may have deleted rows to free space, while this document was open.
+  const syncedSeq = below(`${logFolder}synced`)[0]?.[1]
+  const lastSeq = followChain(rows).at(-1)?.seq ?? 0
+  const wasBegunHere = rows.length === 0 && pending.some(([key]) => !key.includes(BOOKKEEPING_MARK))
 
   return {
     id,
@@ -89,20 +93,20 @@ export async function readStoredContent(store: DocumentStore, id: string): Promi
     pending,
     role: role && (new TextDecoder().decode(role) as StoredContent['role']),
     hasQueuedFiles: queuedFiles.length > 0,
-    isComplete: hasSynced || (rows.length === 0 && pending.length > 0),
+    isComplete: syncedSeq ? lastSeq >= (decodeCbor(syncedSeq)[0] as number) : wasBegunHere,
   }
 }
 
 export interface UpdateOrigin extends Omit<WaitingEdit, 'update'> {
   /** True for another device's edit, until this one makes an edit that may depend on it. */
   isUnrelated?: boolean
+
+  /** True if it is not the user's work. Its key then has a mark, and `signOut()` ignores it. */
+  readonly isBookkeeping?: boolean
 }
 
-/**
- * A reader keeps content that the log has lost, but cannot append it. So it is not the reader's own
- * work, and its key has `BOOKKEEPING_MARK`, which keeps `signOut()` from waiting for it.
- */
-const KEPT_BY_READER: UpdateOrigin = { adoptAtMs: 0, isUnrelated: true }
+/** A reader keeps content that the log has lost, but cannot append it. */
+const KEPT_BY_READER: UpdateOrigin = { adoptAtMs: 0, isUnrelated: true, isBookkeeping: true }
 
 export interface PendingUpdate extends WaitingEdit, UpdateOrigin {
   readonly coverage: Coverage
@@ -295,7 +299,7 @@ export class StoredCopy {
   }
 
   #savePending(pending: Omit<PendingUpdate, 'key'>): void {
-    const mark = this.#role === 'read' && !pending.isOwn ? BOOKKEEPING_MARK : ''
+    const mark = pending.isBookkeeping ? BOOKKEEPING_MARK : ''
     const key = this.#pendingPrefix && this.#pendingPrefix + mark + this.#addedCount
     this.#addedCount += 1
     this.pending.add({ ...pending, key })
@@ -352,7 +356,7 @@ export class StoredCopy {
 
   /** Records that we have caught up with the edge. The background sync can skip us for a while. */
   markSynced(dateMs: number): void {
-    this.#writes.set(`${FOLDERS.log}${this.id}/synced`, MARK)
+    this.#writes.set(`${FOLDERS.log}${this.id}/synced`, encodeCbor([this.position.seq], 'seq'))
     this.#writes.set(FOLDERS.checked + this.id, encodeCbor([dateMs], 'date'))
   }
 
