@@ -106,7 +106,7 @@ async function startOnce(handle: ClientHandle): Promise<WaypostClient> {
   downloads.catch(() => {})
 
   const startup = { ...parsed, handle, downloads }
-  if (handle.loginRequest === undefined) {
+  if (!options.auth) {
     return openClient(startup, options)
   }
 
