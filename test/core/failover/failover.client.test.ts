@@ -95,8 +95,11 @@ describe('two edges', () => {
     await first.kill()
     const underWay = Array.from({ length: 20 }, (_, i) => chat.send(`under way ${i}`))
     expect((await Promise.all(underWay)).map(({ via }) => via)).toEqual(Array(20).fill('relay'))
+    expect(alice.status().edge).toBe(`${second.url}/`)
+
+    // A broadcast resolves once the edge has it, which may be before Bob has followed.
+    await uses(bob, second)
     const backMs = performance.now() - killedMs
-    expect([alice.status().edge, bob.status().edge]).toEqual([`${second.url}/`, `${second.url}/`])
     expect(edgesOf(alice)).toEqual(['failed', 'healthy, in use'])
     expect(backMs).toBeLessThan(20_000)
 
