@@ -41,7 +41,7 @@ export class SignalSender {
     const code = error instanceof WaypostError ? error.code : undefined
 
     // Once an interrupted link is back, the call repeats whatever it still needs.
-    if (code === 'peer-unreachable' || this.#isClosed || this.#host.signal.aborted) {
+    if (code === 'peer-unreachable' || this.#isClosed) {
       return
     }
 
