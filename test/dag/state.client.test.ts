@@ -4,6 +4,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getAgreementAccess } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
@@ -89,7 +90,9 @@ it('stores a batch once, however often a member proposes it', async () => {
   const approvals = () => answered.mock.calls.filter(([input]) => input.kind === 'approved').length
   onTestFinished(() => answered.mockRestore())
 
+  // Equal proposals of the same millisecond would be one and the same.
   for (let count = 0; count < 5; count++) {
+    await sleep(2)
     access.propose('waypost/dag/seats', value, signal).catch(() => {})
   }
 
