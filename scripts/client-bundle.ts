@@ -33,16 +33,6 @@ const SHARED_WITH_SERVER = [
 ]
 
 /**
- * A page that shows a stored document needs these at once. As files of their own, their requests
- * would cost it more than their bytes cost a chat.
- */
-const SMALL_AND_COMMON = [
-  'client/core/identity/storage.ts',
-  'protocol/core/base/unless-thrown.ts',
-  'protocol/core/crypto/passphrase-key.ts',
-]
-
-/**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
  * inline them. So the package does that itself. Each pass resolves one more level of constants that
  * are derived from others.
@@ -124,10 +114,7 @@ function groupsFor(use: ClientBundleOptions['use']) {
     // An application that imports only `identities` or `WaypostError` needs no more than this.
     groupOf('loader', [join(root, 'client/core/base/lazy-code.ts')]),
     groupOf('base', shared),
-    groupOf(
-      'core',
-      ['client/create-client.ts', ...SMALL_AND_COMMON].map((path) => join(root, path)),
-    ),
+    groupOf('core', [join(root, 'client/create-client.ts')]),
   ]
 }
 
