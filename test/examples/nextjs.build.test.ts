@@ -220,6 +220,7 @@ it('leaves nothing of a user when another signs in without a reload', async () =
   await draw(ada, 'ellipse', [250, 150], [350, 250])
   await expect.poll(() => search(ada, 'diary')).toEqual(['Your private page'])
   await goTo(ada, 'Pages')
+  await notesOf(ada).waitFor({ state: 'detached' })
   await shows(ada, 'My diary')
   await expectAccessible(ada, 'nextjs-pages')
   await goTo(ada, 'Launch plan')

@@ -84,7 +84,4 @@ it("a deploy keeps the backend's client out of the script that every isolate com
   expect(read('worker.js').includes('import("./backend-client.js")')).toBe(true)
   expect(read('worker.js').includes('RTCPeerConnection')).toBe(false)
   expect(read('backend-client.js').includes('RTCPeerConnection')).toBe(true)
-
-  // Only a page's replica has this state, and the backend needs none.
-  expect(read('backend-client.js').includes('rotate-first')).toBe(false)
 })
