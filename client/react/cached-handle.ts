@@ -277,8 +277,13 @@ export class CachedHandle<Value extends Opened = Opened> {
       cachedByHandle.set(handle, this as CachedHandle)
 
       if ('ready' in handle) {
-        getOpenHandle(handle, 'a hook').follow(signal, ({ isReady }) => {
+        getOpenHandle(handle, 'a hook').follow(signal, ({ isReady, error }) => {
           attempt.isReady = isReady
+
+          // React may render before `watchState` reports, and would show this error for a moment.
+          if (error !== undefined && this.request.reopensAfter?.(error)) {
+            onChange()
+          }
         })
         signal.addEventListener('abort', watchState(handle, onChange))
       } else {
