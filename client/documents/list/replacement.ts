@@ -45,7 +45,10 @@ type MoveOutcome =
   /** It can never move, for example because the user has been removed. */
   | 'lost'
 
-export async function moveDocuments(waypost: Waypost, newIdentity: OpenIdentity): Promise<PreparedMove> {
+export async function moveDocuments(
+  waypost: Waypost,
+  newIdentity: OpenIdentity,
+): Promise<PreparedMove> {
   const documents = getOpenDocuments(waypost)
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 
