@@ -92,7 +92,8 @@ export function preload<Code>(download: () => Promise<Code>): () => Promise<Code
   return load
 }
 
-const loadEngine = preload(() => import('./open-documents.ts'))
+// Without the annotation, a Worker that imports only `hostMap` would contain the whole client.
+const loadEngine = /* @__PURE__ */ preload(() => import('./open-documents.ts'))
 
 /**
  * A client's documents, until they have closed without losing edits, or the application has been
