@@ -9,6 +9,7 @@ import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { ROOM_MESSAGE } from '../../protocol/core/room/delivery/frames.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
+  SERVICE_EXTRA_SIGNAL,
   SERVICE_FEATURE,
   SERVICE_FEATURE_ABSENT,
   SERVICE_FEATURE_EXPECTED,
@@ -17,6 +18,7 @@ import {
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import type { Channels } from './channels/channels.ts'
+import type { ClientStreams } from './channels/client-streams.ts'
 import {
   mayUseClientChannels,
   NO_ROOM,
@@ -35,6 +37,7 @@ interface Receivers extends ClientServices {
   readonly features: ClientFeatures | undefined
   readonly channels: Channels<Contact>
   readonly rooms: RoomRegistry
+  readonly streams: ClientStreams | undefined
 }
 
 /**
@@ -160,6 +163,9 @@ export function routeServiceMessage(
 
     case SERVICE_FEATURE_ABSENT:
       return client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
+
+    case SERVICE_EXTRA_SIGNAL:
+      return client.streams?.receiveSignal(from, bytes.subarray(1))
 
     default:
       return client.dropped('malformed')

@@ -47,8 +47,8 @@ export interface FileResult {
  */
 export interface IncomingFile {
   /**
-   * The same whenever the same peer offers the same contents, also after a reload. It is safe to
-   * use as a file name.
+   * The same whenever the same peer offers the same file, also after a reload. It is safe to use as
+   * a file name. It depends on the name, type and size, but only on a sample of the contents.
    */
   readonly id: string
   /** The name that the sender gave the file, without directories or control characters. */
@@ -79,13 +79,15 @@ export interface IncomingFile {
    */
   accept(options?: Transfer): Promise<File>
   /**
-   * Accepts the file as a stream, which begins at byte `offset`. Use this for files that do not fit
-   * into memory.
+   * Accepts the file as a stream. Use this for files that do not fit into memory.
+   *
+   * To continue an earlier transfer, pass what you have saved as `resumeFrom`. The stream then has
+   * the rest, or fails with `unverified` if those bytes are not the beginning of this file.
    *
    * @example
    * files.on('file', (offer) => offer.stream().pipeTo(destination))
    */
-  stream(options?: Transfer & { readonly offset?: number }): ByteStream['readable']
+  stream(options?: Transfer & { readonly resumeFrom?: Blob }): ByteStream['readable']
   /**
    * Declines the offer. The sender's `sendFile()` reports the error `declined`.
    *

@@ -31,6 +31,8 @@ export interface LinkStatus extends LinkQuality {
   readonly roundTripMs: { readonly direct: number | undefined; readonly relay: number | undefined }
   readonly waitingMessages: number
   readonly unacknowledgedBytes: number
+  /** Number of further direct connections that are open for a large transfer. */
+  readonly extraConnections: number
   /** Number of open streams, whichever side opened them. */
   readonly streams: number
   /** True if only features use the link: the application shares no room with the peer. */

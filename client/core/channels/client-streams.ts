@@ -15,6 +15,7 @@ import type { ClientFeatures } from '../client-features.ts'
 import type { StreamShaper } from '../extensions.ts'
 import { revokedError } from '../link/errors.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import { ExtraConnections } from '../streams/extra-connections.ts'
 import { LinkStreams, type StreamsLink } from '../streams/link-streams.ts'
 import { RemoteEndpoint } from '../streams/remote.ts'
 import type { PeerStream, WaypostStream } from '../streams/stream.ts'
@@ -38,6 +39,7 @@ export interface StreamsClient extends StreamReceivers {
 export class ClientStreams {
   readonly #client: StreamsClient
   readonly #streamsByLink = new Map<PeerLink, LinkStreams>()
+  readonly #extrasByLink = new Map<PeerLink, ExtraConnections>()
   /**
    * When a link ends, its streams fail, but we keep the state machine that numbered them. An
    * endpoint that was merely offline may believe that these streams are still open. If it returns,
@@ -81,6 +83,11 @@ export class ClientStreams {
     this.#ensureStreams(link).receive(message)
   }
 
+  /** Receives a signal about one of the link's extra connections. */
+  receiveSignal(link: PeerLink, signal: Uint8Array): void {
+    this.#extrasByLink.get(link)?.receiveSignal(signal)
+  }
+
   count(link: PeerLink): number {
     return this.#streamsByLink.get(link)?.size ?? 0
   }
@@ -92,6 +99,10 @@ export class ClientStreams {
    */
   failAll(link: PeerLink): void {
     this.#streamsByLink.get(link)?.failAll()
+  }
+
+  closeExtraConnections(link: PeerLink): void {
+    this.#extrasByLink.get(link)?.close()
   }
 
   /** Ends the streams of the rooms to which the link's endpoint has lost access. */
@@ -134,6 +145,9 @@ export class ClientStreams {
 
   /** Fails the link's streams on our side. The peer can learn of that only over a later link. */
   linkEnded(link: PeerLink): void {
+    this.closeExtraConnections(link)
+    this.#extrasByLink.delete(link)
+
     const machine = this.#streamsByLink.get(link)?.failAndDetach()
     this.#streamsByLink.delete(link)
 
@@ -217,13 +231,22 @@ export class ClientStreams {
   }
 
   #adaptLink(link: PeerLink): StreamsLink {
+    const extraConnections = new ExtraConnections(link, {
+      wantsMore: () => this.count(link) > 0 && this.#hasRoomForExtraConnection(),
+      onEvent: (connection, event) =>
+        this.#streamsByLink.get(link)?.onConnection(connection, event),
+    })
+    this.#extrasByLink.set(link, extraConnections)
+
     return {
-      send: async (message) => {
+      extraConnections,
+      send: async (message, options) => {
         const { length } = message
 
         // One lost message would corrupt every stream on the link, so these messages never time
         // out. Each stream has its own timeout instead.
-        const via = await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
+        const timeoutMs = Number.POSITIVE_INFINITY
+        const via = await link.send('streams', message, { ...options, timeoutMs })
         this.#shaper?.countStreamData(link, 'sent', length)
 
         return via
@@ -234,6 +257,11 @@ export class ClientStreams {
       onStream: (stream) => this.#receiveStream(stream, link),
       dropped: (reason) => this.#client.dropped(reason),
     }
+  }
+
+  #hasRoomForExtraConnection(): boolean {
+    const total = [...this.#extrasByLink.values()].reduce((sum, { count }) => sum + count, 0)
+    return total < (this.#client.links.direct?.connector.extraConnectionsMax ?? 0)
   }
 
   get #shaper(): StreamShaper | undefined {

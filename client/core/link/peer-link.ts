@@ -91,9 +91,15 @@ export interface LinkOwner {
   onFailure(error: unknown): void
 }
 
+interface LinkedStreams {
+  withdraw(link: PeerLink, rooms: readonly string[]): void
+  /** Whatever ends the main connection, such as a loss of access, ends the extra ones too. */
+  closeExtraConnections(link: PeerLink): void
+}
+
 export interface LinkListener {
   /** Undefined until either side has opened a stream. */
-  readonly streams: { withdraw(link: PeerLink, rooms: readonly string[]): void } | undefined
+  readonly streams: LinkedStreams | undefined
   /** Receives a message, or a datagram if there is no `lane`. */
   receive(
     from: PeerLink,
@@ -131,6 +137,8 @@ export class PeerLink implements Endpoint {
   meter: Meter | undefined
   /** Undefined until either side wants a direct connection, which most links never do. */
   negotiation: Negotiation | undefined
+  /** The carriers of the extra connections that streams have opened, by their numbers. */
+  readonly extraCarriers = new Map<number, Carrier>()
 
   readonly #owner: LinkOwner
   readonly #machine: LinkMachine
@@ -326,6 +334,7 @@ export class PeerLink implements Endpoint {
   setDirect(carrier: Carrier | undefined): void {
     if (carrier !== this.#direct) {
       this.#direct = carrier
+      this.#owner.listener.streams?.closeExtraConnections(this)
       this.#dispatch({ kind: 'direct', isOpen: carrier !== undefined && !this.isClosed })
     }
   }
@@ -364,7 +373,7 @@ export class PeerLink implements Endpoint {
 
   /** Queues a message, and resolves when the endpoint has accepted it. */
   async send(lane: Lane, data: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
-    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal, room } = options
+    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
     const { settings, counts } = this.#owner
 
     if (this.isClosed) {
@@ -386,7 +395,7 @@ export class PeerLink implements Endpoint {
 
     const outcome = Promise.withResolvers<Outcome | 'timeout' | 'aborted'>()
     const gate = settings.shaper?.createGate(this, lane, options)
-    const message: OutgoingMessage = { lane, data, priority, gate, room, settle: outcome.resolve }
+    const message: OutgoingMessage = { ...options, lane, data, priority, gate, settle: outcome.resolve }
 
     this.#dispatch({ kind: 'send', message })
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
@@ -487,7 +496,7 @@ export class PeerLink implements Endpoint {
     switch (effect.kind) {
       case 'transmit': {
         // An earlier effect of the same input may have removed the carrier.
-        const carrier = this.#carrierFor(effect.via)
+        const carrier = this.extraCarriers.get(effect.connection) ?? this.#carrierFor(effect.via)
         counts.sentBytes += effect.packet.length
         return carrier && this.#secure.send(carrier, effect.packet, effect.channel)
       }
@@ -609,8 +618,8 @@ export class PeerLink implements Endpoint {
   }
 
   /** A signal that is lost after all only makes the negotiation try again. */
-  sendSignal(signal: Uint8Array): void {
-    const message = concat([Uint8Array.of(SERVICE_SIGNAL), signal])
+  sendSignal(signal: Uint8Array, service = SERVICE_SIGNAL): void {
+    const message = concat([Uint8Array.of(service), signal])
     this.send('service', message, { priority: 'critical', timeoutMs: 10_000 }).catch(() => {})
   }
 
@@ -657,6 +666,7 @@ export class PeerLink implements Endpoint {
       ...this.quality,
       waitingMessages: machine.waitingMessages,
       unacknowledgedBytes: machine.unsettledBytes,
+      extraConnections: this.extraCarriers.size,
       isOfFeature: !this.isVisible,
     }
   }

@@ -4,13 +4,13 @@ import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Lane } from '../../../protocol/core/link/frames.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
-import type { Gate } from '../../../protocol/core/link/outgoing-lane.ts'
+import type { Gate, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 
 /** Stands in for the name of a room in the messages of the client's own channels. */
 export const NO_ROOM = ''
 
-export interface LinkSendOptions {
+export interface LinkSendOptions extends Pick<OutgoingMessage, 'connection' | 'onProgress'> {
   readonly priority?: Priority
   /**
    * The part of a bandwidth limit that the message counts against.

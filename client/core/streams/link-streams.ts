@@ -14,6 +14,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { PathName, Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
+import type { ConnectionEvent } from '../../../protocol/core/streams/host-interface.ts'
 import {
   type StreamFailure,
   type StreamsEffect,
@@ -21,6 +22,8 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
+import type { LinkSendOptions } from '../link/send-options.ts'
+import type { ExtraConnections } from './extra-connections.ts'
 import type { RemoteWatcher } from './remote.ts'
 import { resetError, TIMED_OUT } from './reset-codes.ts'
 import { PeerStream, type StreamPort } from './stream.ts'
@@ -41,7 +44,8 @@ export interface StreamsLink {
   readonly waitForBandwidth: (share: Share, bytes: number) => Promise<number> | undefined
   readonly isReachable: () => boolean
   /** Resolves when the peer has the message, to the path that it took. */
-  send(message: Uint8Array): Promise<PathName>
+  send(message: Uint8Array, options: LinkSendOptions): Promise<PathName>
+  readonly extraConnections: Pick<ExtraConnections, 'connect' | 'disconnect'>
   /** Called when the peer has opened a stream, which must then be accepted or refused. */
   onStream(stream: PeerStream): void
   dropped(reason: DropReason): void
@@ -99,6 +103,10 @@ export class LinkStreams {
   /** Receives a message of the streams protocol from the peer. */
   receive(message: Uint8Array): void {
     this.#runner.dispatch({ kind: 'message', message })
+  }
+
+  onConnection(connection: number, event: ConnectionEvent): void {
+    this.#runner.dispatch({ kind: 'connection', connection, event })
   }
 
   // ---- ending streams ---------------------------------------------------------------------------
@@ -197,10 +205,14 @@ export class LinkStreams {
     }
   }
 
-  #send(sendId: number, message: Uint8Array): void {
+  #send({ sendId, message, connection }: Extract<StreamsEffect, { kind: 'send' }>): void {
+    // The link reports this while its own machine is running, so our answer has to wait.
+    const onProgress = (kind: 'early' | 'repeated') =>
+      queueMicrotask(() => this.#runner.dispatch({ kind, sendId }))
+
     // The link rejects only when it discards its whole queue. That also leads to `failAll` or
     // `failAndDetach`, so the error needs no handling here.
-    this.#lastSending = this.#link.send(message).then(
+    this.#lastSending = this.#link.send(message, { connection, onProgress }).then(
       (via) => this.#runner.dispatch({ kind: 'settled', sendId, via }),
       () => {},
     )
@@ -209,7 +221,10 @@ export class LinkStreams {
   #perform(effect: StreamsEffect): void {
     switch (effect.kind) {
       case 'send':
-        return this.#send(effect.sendId, effect.message)
+        return this.#send(effect)
+      case 'connect':
+      case 'disconnect':
+        return this.#link.extraConnections[effect.kind](effect.connection)
       case 'drop':
         return this.#link.dropped(effect.reason)
       case 'opened':

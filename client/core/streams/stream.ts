@@ -179,6 +179,11 @@ export class PeerStream implements WaypostStream {
     return this.#port.remote
   }
 
+  /** Announces how much will be written, so that the link can prepare for a large transfer. */
+  expect(bytes: number): void {
+    this.#port.dispatch({ kind: 'expect', bytes })
+  }
+
   /** Returns when the stream last made progress. For `expectsData`, see `failIfStalled`. */
   progressAtMs(expectsData: boolean): number {
     return this.#port.progressAtMs(this.id, expectsData)

@@ -54,6 +54,8 @@ export interface DirectLink extends Endpoint {
 export interface Connector {
   /** How many of the application's peers it connects to. Further ones take the relay. */
   readonly connectionsMax: number
+  /** How many extra connections the streams of all links may have together. Default: none. */
+  readonly extraConnectionsMax?: number
   /** Returns false if this client supports none of the transports in the offer. */
   accepts(offer: string): boolean
   /** Only Node peers supply this, since a browser detects its NAT with WebRTC. */

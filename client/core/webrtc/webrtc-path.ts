@@ -4,6 +4,7 @@ import type { CarrierChannel } from '../../../protocol/core/link/frames.ts'
 import {
   CONNECTIONS_MAX,
   DATAGRAM_BACKLOG_BYTES_MAX,
+  EXTRA_CONNECTIONS_MAX,
   SPARE_CONNECTION_MS,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
@@ -17,6 +18,7 @@ import {
 
 export class BrowserConnector implements Connector {
   readonly connectionsMax = CONNECTIONS_MAX
+  readonly extraConnectionsMax = EXTRA_CONNECTIONS_MAX
 
   #spare: RTCPeerConnection | undefined
   #stopWatching: (() => void)[] = []

@@ -78,6 +78,8 @@ export const PART = t.union({
   datagram: { number: u64, data: t.sized(t.rest) },
   ping: { sentAt: u64 },
   pong: { sentAt: u64 },
+  /** A fragment has overtaken an earlier one, so no acknowledgement can cover it yet. */
+  early: { lane, number: u64 },
 })
 
 export const PACKET = t.list(PART)

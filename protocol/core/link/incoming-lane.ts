@@ -77,6 +77,11 @@ export class IncomingLane {
     return messages
   }
 
+  /** True if this fragment has arrived, and waits for an earlier one. */
+  isEarly(number: number): boolean {
+    return this.#early.has(number)
+  }
+
   /** Records the verdict on a message. */
   settle(number: number, rejection: Rejection | undefined): void {
     if (this.#unaccepted.get(number) !== 'undecided') {

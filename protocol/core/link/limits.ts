@@ -30,6 +30,9 @@ export const LINK_WINDOW_BYTES = 2 * MIB
 /** What each fragment and each unread message counts against the window, besides its own bytes. */
 export const LINK_OVERHEAD_BYTES = 64
 
+/** Direct connections are numbered. Only streams open further ones (../streams/README.md). */
+export const MAIN_CONNECTION = 0
+
 /** Maximum number of queued messages per link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
 

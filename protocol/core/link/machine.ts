@@ -21,14 +21,14 @@ import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import type { Priority } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
-import { NEVER } from '../base/units.ts'
+import { KIB, NEVER } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import { DirectWatch } from './direct-watch.ts'
 import { type CarrierChannel, LANES, type Lane, PACKET, PART, type Part } from './frames.ts'
 import { IncomingLane, type IncomingMessage } from './incoming-lane.ts'
-import { type LinkSettings, PACKET_BYTES_MAX } from './limits.ts'
+import { type LinkSettings, MAIN_CONNECTION, PACKET_BYTES_MAX } from './limits.ts'
 import type { LinkQuality } from './link-meter.ts'
-import { OutgoingLane, type OutgoingMessage } from './outgoing-lane.ts'
+import { OutgoingLane, type OutgoingMessage, type OutgoingPart } from './outgoing-lane.ts'
 import { smoothed } from './round-trip.ts'
 
 /** The waits between requests for keys. A link with nothing to send stops after a few. */
@@ -51,6 +51,9 @@ const STREAMS_PATIENCE_MS = 6_000
 
 /** After this many probes without progress, the link tries another relay. */
 const RETRIES_PER_RELAY = 2
+
+/** A packet arrives as a whole, so a larger one would keep its first messages waiting. */
+const BULK_PACKET_BYTES = 16 * KIB
 
 /** An upper bound for a part without its data or its rejections. */
 const PART_HEADER_BYTES = 32
@@ -99,6 +102,8 @@ export type LinkEffect =
   | {
       readonly kind: 'transmit'
       readonly via: PathName
+      /** Which of the direct connections takes it. */
+      readonly connection: number
       readonly channel: CarrierChannel
       readonly packet: Uint8Array
     }
@@ -113,6 +118,8 @@ export type LinkEffect =
   /** `via`, `isReachable` or `isDirectAlive` has changed. */
   | { readonly kind: 'changed' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
+
+type Route = Omit<Extract<LinkEffect, { kind: 'transmit' }>, 'kind' | 'packet'>
 
 /** What we have received from an endpoint. It outlives a link, so that nothing arrives twice. */
 export class Received {
@@ -182,7 +189,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #lastDatagram = 0
 
   /** The parts for the next packets, by carrier and channel. */
-  readonly #outgoing = new Map<string, { via: PathName; channel: CarrierChannel; parts: Part[] }>()
+  readonly #outgoing = new Map<string, Route & { readonly parts: Part[] }>()
   #reportedState = this.#state
   #effects: LinkEffect[] = []
 
@@ -414,9 +421,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       case 'fragment':
       case 'probe': {
         const { lane } = part
-        const messages = this.#incomingLane(lane).receive(part, via)
+        const incoming = this.#incomingLane(lane)
+        const messages = incoming.receive(part, via)
         if (messages === undefined) {
           this.#effects.push({ kind: 'drop', reason: 'over-window' })
+        } else if (direct && part.kind === 'fragment' && incoming.isEarly(part.number)) {
+          this.#enqueue(via, 'control', [{ kind: 'early', lane, number: part.number }])
         }
 
         for (const message of messages ?? []) {
@@ -435,6 +445,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
         return direct?.onAnswer(nowMs)
       }
+
+      case 'early':
+        this.#lanes.get(part.lane)?.onEarly(part.number)
+        return direct?.onAnswer(nowMs)
 
       case 'datagram':
         if (this.#options.received.addDatagram(part.number)) {
@@ -563,27 +577,31 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  #enqueue(via: PathName, wanted: CarrierChannel, parts: readonly Part[]): void {
+  #enqueue(via: PathName, wanted: CarrierChannel, parts: readonly (Part | OutgoingPart)[]): void {
     // A relay has only one channel.
     const channel = via === 'direct' ? wanted : 'control'
-    const queue = this.#outgoing.get(via + channel) ?? { via, channel, parts: [] }
-    this.#outgoing.set(via + channel, queue)
 
     for (const part of parts) {
+      const { connection = MAIN_CONNECTION } = part as OutgoingPart
+      const key = via + channel + connection
+      const queue = this.#outgoing.get(key) ?? { via, connection, channel, parts: [] }
+
+      this.#outgoing.set(key, queue)
       queue.parts.push(part)
     }
   }
 
   /** Packs the queued parts. A lost piece loses its whole packet, so datagrams do not share one. */
   #transmit(): void {
-    for (const { via, channel, parts } of this.#outgoing.values()) {
+    for (const { parts, ...route } of this.#outgoing.values()) {
+      const bytesMax = { control: PACKET_BYTES_MAX, bulk: BULK_PACKET_BYTES, datagram: 0 }
       let packet: Writer | undefined
       const packets: Writer[] = []
 
       for (const part of parts) {
         const bytes = PART_HEADER_BYTES + sizeOfContent(part)
 
-        if (!packet || channel === 'datagram' || packet.length + bytes > PACKET_BYTES_MAX) {
+        if (!packet || packet.length + bytes > bytesMax[route.channel]) {
           packet = new Writer(bytes)
           packets.push(packet)
         }
@@ -592,7 +610,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       }
 
       for (const writer of packets) {
-        this.#effects.push({ kind: 'transmit', via, channel, packet: writer.done() })
+        this.#effects.push({ kind: 'transmit', ...route, packet: writer.done() })
       }
     }
   }

@@ -17,6 +17,7 @@ import {
   LINK_OVERHEAD_BYTES,
   LINK_WINDOW_BYTES,
   type LinkSettings,
+  MAIN_CONNECTION,
 } from './limits.ts'
 
 /** The bounds of the wait for an acknowledgement, which doubles with each probe. */
@@ -39,6 +40,10 @@ export interface OutgoingMessage {
   readonly gate?: Gate | undefined
   /** The room whose content this is, by which it can be withdrawn. */
   readonly room?: string | undefined
+  /** The direct connection that takes it first. Repeats always take the main one. */
+  readonly connection?: number | undefined
+  /** One of its fragments has arrived ahead of its turn, or is being sent again. */
+  readonly onProgress?: ((event: 'early' | 'repeated') => void) | undefined
   /** Only the first call counts. */
   settle(outcome: Outcome): void
 }
@@ -52,10 +57,11 @@ interface Fragment {
   place: PartOf<'fragment'>['place']
   data: Uint8Array
   via: PathName
+  connection: number
   wasInDoubt?: boolean
 }
 
-type OutgoingPart = PartOf<'fragment' | 'probe'>
+export type OutgoingPart = PartOf<'fragment' | 'probe'> & { readonly connection?: number }
 
 export class OutgoingLane {
   readonly queue: PriorityQueue<OutgoingMessage>
@@ -93,6 +99,11 @@ export class OutgoingLane {
   doubt(): void {
     this.#isProbeDue = true
     this.retries = 0
+
+    // One probe then finds what any of the connections has lost.
+    for (const fragment of this.#unsettled) {
+      fragment.connection = MAIN_CONNECTION
+    }
   }
 
   /** Returns what can be sent now. `windowBytesMax` is the most that the carrier can buffer. */
@@ -106,7 +117,13 @@ export class OutgoingLane {
     }
 
     const repeated = this.#lost.splice(0).filter(({ number }) => number >= this.#base)
-    const parts: OutgoingPart[] = repeated.map((fragment) => this.#toPart(fragment, via))
+    const parts: OutgoingPart[] = []
+
+    for (const fragment of repeated) {
+      fragment.connection = MAIN_CONNECTION
+      fragment.message.onProgress?.('repeated')
+      parts.push(this.#toPart(fragment, via))
+    }
 
     if (this.#isProbeDue && this.#awaitsAnswer) {
       parts.push(this.#sendProbe())
@@ -167,17 +184,29 @@ export class OutgoingLane {
       this.retryAtMs = NEVER
     }
 
-    // A carrier keeps its order, so whatever was sent before the probe has arrived or is lost.
+    // A carrier keeps its order, so whatever was sent before the probe has arrived or is lost. If
+    // there are several connections, we blame only the one that holds up the lane.
     if (ack.token === this.#probe?.token) {
       const { until } = this.#probe
+      const culprit = this.#find(ack.missing)?.connection
+
       this.#probe = undefined
       this.#lost = [...this.#unsettled].filter(
-        ({ number }) => number >= ack.missing && number < until,
+        ({ number, connection }) =>
+          number >= ack.missing && number < until && connection === culprit,
       )
     }
 
     this.#windowBytes = Math.min(ack.windowBytes, LINK_WINDOW_BYTES)
     return newest?.via === via && !newest.wasInDoubt ? nowMs - newest.sentAtMs : undefined
+  }
+
+  onEarly(number: number): void {
+    this.#find(number)?.message.onProgress?.('early')
+  }
+
+  #find(number: number): Fragment | undefined {
+    return this.#unsettled.at(number - this.#base)
   }
 
   /** Stops sending a message. The fragments that have been sent may still arrive. */
@@ -265,7 +294,8 @@ export class OutgoingLane {
 
     const number = this.#nextNumber++
     const via = this.#via as PathName
-    const fragment = { number, message, bytes, sentAtMs: nowMs, place, data, via }
+    const connection = (via === 'direct' ? message.connection : undefined) ?? MAIN_CONNECTION
+    const fragment = { number, message, bytes, sentAtMs: nowMs, place, data, via, connection }
 
     this.#unsettled.push(fragment)
     this.unsettledBytes += bytes
@@ -273,9 +303,9 @@ export class OutgoingLane {
   }
 
   #toPart(fragment: Fragment, via: PathName): OutgoingPart {
-    const { number, place, data } = fragment
+    const { number, place, data, connection } = fragment
     fragment.via = via
 
-    return { kind: 'fragment', lane: this.#lane, base: this.#base, number, place, data }
+    return { kind: 'fragment', lane: this.#lane, base: this.#base, number, place, data, connection }
   }
 }

@@ -13,6 +13,8 @@ export type StreamsInput =
   | { readonly kind: 'open'; readonly stream: number; readonly label: string }
   /** Do not change the bytes until `drained`, or until the stream has ended. */
   | { readonly kind: 'write'; readonly stream: number; readonly bytes: Uint8Array }
+  /** This many bytes are about to be written, to any stream. */
+  | { readonly kind: 'expect'; readonly bytes: number }
   /** The application has finished writing. */
   | { readonly kind: 'end'; readonly stream: number }
   /** The application aborts its writing side of the stream. */
@@ -31,6 +33,9 @@ export type StreamsInput =
   | { readonly kind: 'message'; readonly message: Uint8Array }
   /** The peer acknowledged a message on the streams lane, which was last sent on the path `via`. */
   | { readonly kind: 'settled'; readonly sendId: number; readonly via: PathName }
+  /** That message has arrived ahead of its turn, or the link has had to send it again. */
+  | { readonly kind: 'early' | 'repeated'; readonly sendId: number }
+  | { readonly kind: 'connection'; readonly connection: number; readonly event: ConnectionEvent }
   /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
   /**
@@ -39,6 +44,12 @@ export type StreamsInput =
    */
   | { readonly kind: 'withdraw'; readonly streams: ReadonlySet<number> }
   | { readonly kind: 'wake' }
+
+/**
+ * An extra connection has `opened`, whichever side offered it, or the peer has `used` it. It has
+ * `closed` also if it could not be opened.
+ */
+export type ConnectionEvent = 'opened' | 'used' | 'closed'
 
 /** `lost` means that the peer is gone, or no longer knows the stream. */
 export type StreamFailure =
@@ -51,7 +62,14 @@ export type StreamsEffect =
    * Send the message on the streams lane, and report `settled` with this `sendId`. Do not copy it,
    * because `withdraw` changes it in place.
    */
-  | { readonly kind: 'send'; readonly sendId: number; readonly message: Uint8Array }
+  | {
+      readonly kind: 'send'
+      readonly sendId: number
+      readonly message: Uint8Array
+      readonly connection: number
+    }
+  /** Open or close an extra connection. */
+  | { readonly kind: 'connect' | 'disconnect'; readonly connection: number }
   /** The peer has opened a stream. */
   | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
   /** The peer has accepted a stream that we opened. */

@@ -1,15 +1,23 @@
 // Tracks the messages that the streams have given to their link, until the peer has acknowledged
 // them. That limits how much is queued in the link, and shows which streams are making progress.
+//
+// The link acknowledges in order. A message that has overtaken others on another connection leaves
+// its own connection's window as soon as it has arrived, so one slow connection stops no other.
 
 import type { PathName } from '../base/traffic.ts'
+import { ExtraConnections } from './extra-connections.ts'
 import { eraseData } from './frames.ts'
+import type { ConnectionEvent, StreamsEffect } from './host-interface.ts'
 import { LANE_UNACKNOWLEDGED_BYTES_MAX, LANE_UNACKNOWLEDGED_MESSAGES_MAX } from './limits.ts'
-import { type Departure, Pacer } from './pacer.ts'
+import { type Departure, Pacer, type Vacancy } from './pacer.ts'
 import type { Stream } from './stream.ts'
 
 interface InFlightMessage {
   readonly bytes: Uint8Array
-  readonly departure: Departure
+  readonly connection: number
+  /** Undefined once it has arrived. */
+  departure: Departure | undefined
+  wasRepeated?: boolean
   /** One entry for each `open`, `data` or `end` frame in this message. */
   readonly senders: readonly Progress[]
 }
@@ -29,25 +37,45 @@ export class InFlightMessages {
   readonly #progress = new WeakMap<Stream, Progress>()
   readonly #bySendId = new Map<number, InFlightMessage>()
   #pacer = new Pacer()
+  readonly #extras: ExtraConnections
   #lastSendId = 0
+  #unacknowledgedBytes = 0
+  /** How many of the messages have not arrived. */
+  #travellingCount = 0
+  /** Since when we have been waiting for the next acknowledgement. */
+  #waitingSinceMs = 0
+
+  constructor(emit: (effect: StreamsEffect) => void) {
+    this.#extras = new ExtraConnections(emit)
+  }
 
   get isEmpty(): boolean {
     return this.#bySendId.size === 0
   }
 
-  get isHalfFull(): boolean {
-    return this.#pacer.bytesInFlight >= this.#bytesMax / 2
+  /** The connection that can take another message now, if there is one. */
+  get vacancy(): Vacancy | undefined {
+    const isFull =
+      this.#travellingCount >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
+      this.#unacknowledgedBytes >= LANE_UNACKNOWLEDGED_BYTES_MAX
+
+    return isFull ? undefined : this.#pacer.findVacancy(this.#extras.usable)
   }
 
-  get isFull(): boolean {
-    return (
-      this.#bySendId.size >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
-      this.#pacer.bytesInFlight >= this.#bytesMax
-    )
+  get wakeAtMs(): number {
+    return this.#extras.wakeAtMs
   }
 
-  get #bytesMax(): number {
-    return Math.min(LANE_UNACKNOWLEDGED_BYTES_MAX, this.#pacer.windowBytes)
+  wake(nowMs: number): void {
+    this.#extras.closeIdle(nowMs)
+  }
+
+  expect(bytes: number, nowMs: number): void {
+    this.#extras.expect(bytes, this.#pacer, nowMs)
+  }
+
+  onConnection(connection: number, event: ConnectionEvent | 'failed', nowMs: number): void {
+    this.#extras.onEvent(connection, event, this.#pacer, nowMs)
   }
 
   /**
@@ -73,11 +101,18 @@ export class InFlightMessages {
   /**
    * Records a message, and returns the send id with which the link will report its acknowledgement.
    */
-  add(bytes: Uint8Array, streams: readonly Stream[], nowMs: number): number {
+  add(bytes: Uint8Array, connection: number, streams: readonly Stream[], nowMs: number): number {
+    if (this.isEmpty) {
+      this.#waitingSinceMs = nowMs
+    }
+
     const senders = streams.map((stream) => this.#ensureProgress(stream))
     const sendId = ++this.#lastSendId
-    const departure = this.#pacer.onSent(bytes.length, nowMs)
-    this.#bySendId.set(sendId, { bytes, departure, senders })
+    const departure = this.#pacer.onSent(connection, bytes.length, nowMs)
+
+    this.#bySendId.set(sendId, { bytes, connection, departure, senders })
+    this.#unacknowledgedBytes += bytes.length
+    this.#travellingCount++
 
     for (const progress of senders) {
       progress.inFlightCount++
@@ -86,15 +121,47 @@ export class InFlightMessages {
     return sendId
   }
 
+  /** The link has given up waiting for the message's connection, which gets no further ones. */
+  onRepeated(sendId: number, nowMs: number): void {
+    const message = this.#bySendId.get(sendId)
+
+    if (message?.departure !== undefined) {
+      message.wasRepeated = true
+      this.onConnection(message.connection, 'failed', nowMs)
+    }
+  }
+
+  onArrived(sendId: number, via: PathName, nowMs: number): void {
+    const message = this.#bySendId.get(sendId)
+    if (message?.departure === undefined) {
+      return
+    }
+
+    this.#pacer.onDelivered(message.departure, via, nowMs)
+    this.#travellingCount--
+    message.departure = undefined
+
+    if (via === 'direct' && !message.wasRepeated) {
+      this.onConnection(message.connection, 'used', nowMs)
+    }
+  }
+
   onAcknowledged(sendId: number, via: PathName, nowMs: number): void {
     const message = this.#bySendId.get(sendId)
     if (message === undefined) {
       return
     }
 
+    const { length } = message.bytes
+    const wasFull = this.vacancy === undefined
+
+    this.onArrived(sendId, via, nowMs)
     this.#bySendId.delete(sendId)
-    this.#pacer.onDelivered(message.departure, message.bytes.length, via, nowMs)
+    this.#unacknowledgedBytes -= length
     this.#anyAcknowledgedAtMs = nowMs
+
+    this.#extras.onDelivered(length, nowMs - this.#waitingSinceMs, wasFull, this.#pacer, nowMs)
+    this.#waitingSinceMs = nowMs
 
     for (const progress of message.senders) {
       progress.inFlightCount--
@@ -117,5 +184,7 @@ export class InFlightMessages {
   clear(): void {
     this.#bySendId.clear()
     this.#pacer = new Pacer()
+    this.#unacknowledgedBytes = 0
+    this.#travellingCount = 0
   }
 }

@@ -11,6 +11,15 @@ import { FRAGMENT_BYTES_MAX, LINK_WINDOW_BYTES } from '../link/limits.ts'
  */
 export const STREAMS_MESSAGE_BYTES_MAX = FRAGMENT_BYTES_MAX
 
+/** While several connections share a slow path, a message is full at this size already. */
+export const SHORT_MESSAGE_BYTES = 16 * KIB
+
+/** The numbers of the connections that a link's streams may have beside the main one. */
+export const EXTRA_CONNECTIONS: readonly number[] = [1, 2, 3]
+
+/** An extra connection stays open this long without being used, in case another file follows. */
+export const EXTRA_IDLE_MS = 5_000
+
 /**
  * Maximum number of bytes that a stream queues before it applies backpressure. This is enough to
  * fill one message.
@@ -43,7 +52,7 @@ export const WINDOW_GROWTH_BYTES_MAX = 16 * MIB
 export const LANE_UNACKNOWLEDGED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
 
 /**
- * Maximum number of unacknowledged messages in the lane. Below this limit, each small write is sent
+ * Maximum number of messages that are on their way. Below this limit, each small write is sent
  * immediately. At the limit, small writes wait and are combined.
  */
 export const LANE_UNACKNOWLEDGED_MESSAGES_MAX = 64

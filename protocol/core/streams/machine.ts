@@ -8,8 +8,8 @@
 //
 // Each side has a random *instance number*. When the peer's number changes, we know that the peer
 // has restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts
-// numbers the streams, message-builder.ts decides what goes into each message, and pacer.ts how
-// much may be in flight.
+// numbers the streams, message-builder.ts decides what goes into each message, pacer.ts how much
+// may be in flight, and extra-connections.ts on how many connections.
 //
 // A message names the instances of its sender and its receiver. While we are unsure of the peer's
 // number, we address our messages to `ANY_INSTANCE`.
@@ -29,6 +29,7 @@
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
+import { NEVER } from '../base/units.ts'
 import { decodeStreams, type StreamFrame } from './frames.ts'
 import type {
   StreamFailure,
@@ -37,8 +38,9 @@ import type {
   StreamsOptions,
 } from './host-interface.ts'
 import { InFlightMessages } from './in-flight-messages.ts'
-import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
+import { SHORT_MESSAGE_BYTES, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
+import type { Vacancy } from './pacer.ts'
 import { ANY_INSTANCE, PeerInstance } from './peer-instance.ts'
 import type { Stream } from './stream.ts'
 import { StreamTable } from './stream-table.ts'
@@ -55,11 +57,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   readonly #instance: number
   readonly #streams: StreamTable
   readonly #builder = new MessageBuilder()
-  readonly #inFlight = new InFlightMessages()
-  /**
-   * When the peer last sent us a message of the maximum size, which indicates that it has more data
-   * queued.
-   */
+  readonly #inFlight = new InFlightMessages((effect) => this.#emit(effect))
+  /** When the peer last sent us a large message, which indicates that it has more data queued. */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
   readonly #peerInstance = new PeerInstance()
   /** Set while the remainder of a write is waiting for `COALESCE_MS`. */
@@ -74,7 +73,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    return this.#holdRemainderUntilMs
+    const atMs = Math.min(this.#holdRemainderUntilMs ?? NEVER, this.#inFlight.wakeAtMs)
+    return atMs === NEVER ? undefined : atMs
   }
 
   get openStreams(): number {
@@ -120,7 +120,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     const acknowledgedAtMs = this.#inFlight.progressAtMs(stream)
 
     // If it is waiting for data, an `accept` or a `confirm`, that may be queued behind the peer's
-    // other streams. Any full-sized message from the peer then counts as its progress too.
+    // other streams. Any large message from the peer then counts as its progress too.
     const isWaitingForPeer = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
     return isWaitingForPeer ? Math.max(acknowledgedAtMs, this.#peerBusyAtMs) : acknowledgedAtMs
   }
@@ -136,7 +136,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #dispatch(input: StreamsInput, nowMs: number): void {
     switch (input.kind) {
       case 'message':
-        if (input.message.length === STREAMS_MESSAGE_BYTES_MAX) {
+        if (input.message.length >= SHORT_MESSAGE_BYTES) {
           this.#peerBusyAtMs = nowMs
         }
         return this.#receiveMessage(input.message)
@@ -144,6 +144,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       case 'settled':
         // The link has delivered one of our messages, which makes room in the lane.
         return this.#inFlight.onAcknowledged(input.sendId, input.via, nowMs)
+
+      case 'early':
+        return this.#inFlight.onArrived(input.sendId, 'direct', nowMs)
+
+      case 'repeated':
+        return this.#inFlight.onRepeated(input.sendId, nowMs)
+
+      case 'expect':
+        return this.#inFlight.expect(input.bytes, nowMs)
+
+      case 'connection':
+        return this.#inFlight.onConnection(input.connection, input.event, nowMs)
 
       case 'abandoned':
         return this.#abandonAll()
@@ -153,7 +165,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'wake':
         this.#holdRemainderUntilMs = undefined
-        return
+        return this.#inFlight.wake(nowMs)
 
       default: {
         const stream = this.#streams.get(input.stream)
@@ -441,27 +453,30 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#holdRemainderUntilMs = undefined
     }
 
-    while (!this.#inFlight.isFull) {
-      // While the lane is busy, small writes wait so that they can be coalesced.
-      const mayCoalesce = this.#holdRemainderUntilMs !== undefined || this.#inFlight.isHalfFull
-      const options = { mayCoalesce, allowsEmpty: this.#mustSendInstance }
-      const built = this.#builder.next(this.#instance, this.#peerInstance.address, options)
+    for (let vacancy = this.#inFlight.vacancy; vacancy; vacancy = this.#inFlight.vacancy) {
+      const built = this.#builder.next(this.#instance, this.#peerInstance.address, {
+        bytesMax: vacancy.messageBytesMax,
+        // While the lane is busy, small writes wait so that they can be coalesced.
+        mayCoalesce: this.#holdRemainderUntilMs !== undefined || vacancy.isHalfFull,
+        allowsEmpty: this.#mustSendInstance,
+      })
       if (built === undefined) {
         return
       }
 
       this.#mustSendInstance = false
-      this.#send(built, nowMs)
+      this.#send(built, vacancy, nowMs)
     }
   }
 
-  #send({ message, senders, drained, controlSenders }: BuiltMessage, nowMs: number): void {
-    if (message.length === STREAMS_MESSAGE_BYTES_MAX) {
+  #send(built: BuiltMessage, { connection, messageBytesMax }: Vacancy, nowMs: number): void {
+    const { message, senders, drained, controlSenders } = built
+    if (message.length === messageBytesMax) {
       this.#holdRemainderUntilMs = nowMs + COALESCE_MS
     }
 
-    const sendId = this.#inFlight.add(message, senders, nowMs)
-    this.#emit({ kind: 'send', sendId, message })
+    const sendId = this.#inFlight.add(message, connection, senders, nowMs)
+    this.#emit({ kind: 'send', sendId, message, connection })
 
     for (const stream of drained) {
       this.#emit({ kind: 'drained', stream: stream.id })

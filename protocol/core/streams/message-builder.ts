@@ -50,6 +50,7 @@ export interface BuiltMessage {
 }
 
 interface BuildOptions {
+  readonly bytesMax: number
   /**
    * If only one stream has data, and too little to fill a message, that data is held back. The
    * caller must then ask again without this, at the latest when the lane has become empty.
@@ -62,6 +63,7 @@ interface BuildOptions {
 /** A message that is being written. */
 interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly writer: Writer
+  readonly bytesMax: number
   readonly senders: Stream[]
   readonly drained: Stream[]
   readonly controlSenders: Stream[]
@@ -115,14 +117,15 @@ export class MessageBuilder {
 
   /** Returns the next message, if there is anything to send. */
   next(ownInstance: number, peerInstance: number, options: BuildOptions): BuiltMessage | undefined {
+    const { bytesMax } = options
     const [first] = this.#dataQueue
     const isAlone = first !== undefined && this.#dataQueue.size === 1
-    const holdsDataBack = options.mayCoalesce && isAlone && hasSmallWrite(first)
+    const holdsDataBack = options.mayCoalesce && isAlone && hasSmallWrite(first, bytesMax)
 
     // A message that will be large gets its whole buffer at once, so that it is not copied.
-    const isLarge = !holdsDataBack && first !== undefined && first.pendingBytes > TURN_BYTES / 2
-    const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BUFFER_BYTES)
-    const draft: Draft = { writer, senders: [], drained: [], controlSenders: [] }
+    const isLarge = !holdsDataBack && first !== undefined && first.pendingBytes > bytesMax / 2
+    const writer = new Writer(isLarge ? bytesMax : SMALL_BUFFER_BYTES)
+    const draft: Draft = { writer, bytesMax, senders: [], drained: [], controlSenders: [] }
 
     writeStreamsHeader(ownInstance, peerInstance, writer)
     if (this.#abandonFrame !== undefined) {
@@ -143,14 +146,14 @@ export class MessageBuilder {
     return { ...draft, message: writer.done() }
   }
 
-  #writeRefusals({ writer }: Draft): void {
-    while (freeBytes(writer) >= FRAME_BYTES_MAX.refuse) {
+  #writeRefusals(draft: Draft): void {
+    while (freeBytes(draft) >= FRAME_BYTES_MAX.refuse) {
       const refusal = this.#refusals.shift()
       if (refusal === undefined) {
         return
       }
 
-      writeStreamFrame(refusal, writer)
+      writeStreamFrame(refusal, draft.writer)
     }
   }
 
@@ -158,9 +161,11 @@ export class MessageBuilder {
    * Returns false if a control frame did not fit. No data may follow in that case, because a
    * stream's `open` frame must come first.
    */
-  #writeControlFrames({ writer, senders, controlSenders }: Draft): boolean {
+  #writeControlFrames(draft: Draft): boolean {
+    const { writer, senders, controlSenders } = draft
+
     for (const stream of this.#controlQueue) {
-      if (freeBytes(writer) < CONTROL_BYTES_MAX) {
+      if (freeBytes(draft) < CONTROL_BYTES_MAX) {
         return false
       }
 
@@ -205,9 +210,10 @@ export class MessageBuilder {
     return unfinished?.stream === stream ? unfinished : { stream, bytesLeft: TURN_BYTES }
   }
 
-  #writeTurn(turn: Turn, { writer, senders, drained }: Draft): 'turnOver' | 'messageFull' {
+  #writeTurn(turn: Turn, draft: Draft): 'turnOver' | 'messageFull' {
+    const { writer, senders, drained } = draft
     const { stream } = turn
-    const space = freeBytes(writer) - DATA_HEADER_BYTES
+    const space = freeBytes(draft) - DATA_HEADER_BYTES
     if (space <= 0) {
       return 'messageFull'
     }
@@ -226,7 +232,7 @@ export class MessageBuilder {
     }
 
     if (stream.canSendEnd) {
-      if (freeBytes(writer) < FRAME_BYTES_MAX.end) {
+      if (freeBytes(draft) < FRAME_BYTES_MAX.end) {
         return 'messageFull'
       }
 
@@ -243,10 +249,11 @@ export class MessageBuilder {
 }
 
 /** True if the stream's data would not fill a message, and more may follow. */
-function hasSmallWrite(stream: Stream): boolean {
-  return stream.pendingBytes < TURN_BYTES && !stream.isFull && !stream.canSendEnd
+function hasSmallWrite(stream: Stream, messageBytes: number): boolean {
+  const dataBytes = messageBytes - MESSAGE_HEADER_BYTES - DATA_HEADER_BYTES
+  return stream.pendingBytes < dataBytes && !stream.isFull && !stream.canSendEnd
 }
 
-function freeBytes(writer: Writer): number {
-  return STREAMS_MESSAGE_BYTES_MAX - writer.length
+function freeBytes({ writer, bytesMax }: Draft): number {
+  return bytesMax - writer.length
 }

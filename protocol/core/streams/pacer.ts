@@ -1,16 +1,19 @@
-// Decides how many bytes the streams of a link may have in flight.
+// Decides how many bytes the streams of a link may have in flight on each of its connections.
 //
 // A path is full once it holds its delivery rate times its shortest round trip. Anything more waits
 // in a queue, where it delays the link's other messages. If that queue overflows, Chromium's data
 // channels lose a whole burst and then crawl for many seconds. So the window is what the path
 // holds, plus a short queue. While the path has capacity to spare, that extra part raises the
 // measured rate, and the window grows with every round trip.
+//
+// Each connection has its own rate, so a slow one simply gets fewer messages. They share the
+// shortest round trip, because a later one would mistake the queue of the others for distance.
 
 import type { PathName } from '../base/traffic.ts'
-import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
+import { NEVER } from '../base/units.ts'
+import { MAIN_CONNECTION } from '../link/limits.ts'
+import { SHORT_MESSAGE_BYTES, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 
-/** One message can be on its way while we wait for the acknowledgement of another. */
-const WINDOW_BYTES_MIN = 2 * STREAMS_MESSAGE_BYTES_MAX
 /**
  * The queue that we allow for. It covers a delayed acknowledgement and a busy page. On a long path
  * it is half of a round trip instead, or the window would grow too slowly.
@@ -19,77 +22,136 @@ const QUEUE_MS = 60
 /** How long the highest rate counts, and how long a pause must be for us to measure afresh. */
 const MEMORY_MS = 1_000
 
-/** When a message was sent, and how many bytes had been delivered until then. */
+/** One message can be on its way while we wait for the acknowledgement of another. */
+const WINDOW_MESSAGES_MIN = 2
+/** Beside other connections, messages are kept so short that this many fit into a window. */
+const SHARED_WINDOW_MESSAGES = 3
+
+/** What one connection has carried. */
+class Meter {
+  sentBytes = 0
+  deliveredBytes = 0
+  highestRate: { readonly bytesPerMs: number; readonly atMs: number } | undefined
+}
+
+/** When a message was sent, and how many bytes its connection had delivered until then. */
 export interface Departure {
+  readonly meter: Meter
+  readonly bytes: number
   readonly atMs: number
   readonly deliveredBytes: number
 }
 
+/** A connection whose window has room for another message. */
+export interface Vacancy {
+  readonly connection: number
+  readonly messageBytesMax: number
+  readonly isHalfFull: boolean
+}
+
 export class Pacer {
-  #sentBytes = 0
-  #deliveredBytes = 0
+  /** The path of the latest delivery. */
+  path: PathName | undefined
+  shortestRoundTripMs = NEVER
+
+  readonly #meters = new Map<number, Meter>()
+  #bytesInFlight = 0
   #deliveredAtMs = 0
-  #path: PathName | undefined
   /** Messages that were sent earlier than this say nothing about the current path. */
-  #pathSinceMs = Number.NEGATIVE_INFINITY
-  #shortestRoundTripMs = Number.POSITIVE_INFINITY
-  #highestRate: { readonly bytesPerMs: number; readonly atMs: number } | undefined
+  #pathSinceMs = -NEVER
 
-  get bytesInFlight(): number {
-    return this.#sentBytes - this.#deliveredBytes
+  /** The highest recent rate of a connection, in bytes per millisecond. */
+  rateOf(connection: number): number {
+    return this.#meters.get(connection)?.highestRate?.bytesPerMs ?? 0
   }
 
-  get windowBytes(): number {
-    if (this.#highestRate === undefined) {
-      return WINDOW_BYTES_MIN
+  /** Prefers the main connection, so that the extra ones fall idle when it can do the work. */
+  findVacancy(extraConnections: readonly number[]): Vacancy | undefined {
+    for (const connection of [MAIN_CONNECTION, ...extraConnections]) {
+      const { sentBytes = 0, deliveredBytes = 0 } = this.#meters.get(connection) ?? {}
+      const pacedBytes = this.#pacedBytesOf(connection)
+
+      // Four windows of two full messages would overflow the queue of a slow uplink.
+      const shareBytes = Math.max(SHORT_MESSAGE_BYTES, pacedBytes / SHARED_WINDOW_MESSAGES)
+      const wantedBytes = extraConnections.length > 0 ? Math.floor(shareBytes) : NEVER
+      const messageBytesMax = Math.min(STREAMS_MESSAGE_BYTES_MAX, wantedBytes)
+
+      const windowBytes = Math.max(WINDOW_MESSAGES_MIN * messageBytesMax, pacedBytes)
+      const bytesInFlight = sentBytes - deliveredBytes
+      if (bytesInFlight < windowBytes) {
+        return { connection, messageBytesMax, isHalfFull: bytesInFlight >= windowBytes / 2 }
+      }
     }
 
-    const roundTripMs = this.#shortestRoundTripMs
+    return undefined
+  }
+
+  #pacedBytesOf(connection: number): number {
+    const bytesPerMs = this.rateOf(connection)
+    const roundTripMs = this.shortestRoundTripMs
     const queueMs = Math.max(QUEUE_MS, roundTripMs / 2)
-    return Math.max(WINDOW_BYTES_MIN, this.#highestRate.bytesPerMs * (roundTripMs + queueMs))
+
+    return bytesPerMs === 0 ? 0 : bytesPerMs * (roundTripMs + queueMs)
   }
 
-  /** Pass the result to `onDelivered` when the message is acknowledged. */
-  onSent(bytes: number, nowMs: number): Departure {
-    const endsPause = this.bytesInFlight === 0 && nowMs - this.#deliveredAtMs > MEMORY_MS
+  /** A new connection has taken this number. */
+  forget(connection: number): void {
+    this.#meters.delete(connection)
+  }
+
+  /** Pass the result to `onDelivered` when the message has arrived. */
+  onSent(connection: number, bytes: number, nowMs: number): Departure {
+    const endsPause = this.#bytesInFlight === 0 && nowMs - this.#deliveredAtMs > MEMORY_MS
     if (endsPause) {
-      this.#highestRate = undefined
-      this.#shortestRoundTripMs = Number.POSITIVE_INFINITY
+      this.#forgetRates()
+      this.shortestRoundTripMs = NEVER
     }
 
-    this.#sentBytes += bytes
-    return { atMs: nowMs, deliveredBytes: this.#deliveredBytes }
+    const meter = this.#meters.get(connection) ?? new Meter()
+    this.#meters.set(connection, meter)
+
+    meter.sentBytes += bytes
+    this.#bytesInFlight += bytes
+    return { meter, bytes, atMs: nowMs, deliveredBytes: meter.deliveredBytes }
   }
 
-  onDelivered(departure: Departure, bytes: number, path: PathName, nowMs: number): void {
-    this.#deliveredBytes += bytes
+  onDelivered(departure: Departure, path: PathName, nowMs: number): void {
+    const { meter, bytes } = departure
+    meter.deliveredBytes += bytes
+    this.#bytesInFlight -= bytes
     this.#deliveredAtMs = nowMs
 
-    if (this.#path !== undefined && path !== this.#path) {
+    if (this.path !== undefined && path !== this.path) {
       this.#pathSinceMs = nowMs
-      this.#highestRate = undefined
+      this.#forgetRates()
 
       // A direct path is rarely longer than the relay. Measuring it afresh during a transfer would
       // mistake our own queue for distance, which is most harmful there.
       if (path === 'relay') {
-        this.#shortestRoundTripMs = Number.POSITIVE_INFINITY
+        this.shortestRoundTripMs = NEVER
       }
     }
 
-    this.#path = path
+    this.path = path
     if (departure.atMs < this.#pathSinceMs) {
       return
     }
 
     // A coarse clock can report that no time has passed.
     const roundTripMs = Math.max(1, nowMs - departure.atMs)
-    this.#shortestRoundTripMs = Math.min(this.#shortestRoundTripMs, roundTripMs)
+    this.shortestRoundTripMs = Math.min(this.shortestRoundTripMs, roundTripMs)
 
-    const bytesPerMs = (this.#deliveredBytes - departure.deliveredBytes) / roundTripMs
-    const highest = this.#highestRate
+    const bytesPerMs = (meter.deliveredBytes - departure.deliveredBytes) / roundTripMs
+    const highest = meter.highestRate
     const isOutdated = highest === undefined || nowMs - highest.atMs > MEMORY_MS
     if (isOutdated || bytesPerMs >= highest.bytesPerMs) {
-      this.#highestRate = { bytesPerMs, atMs: nowMs }
+      meter.highestRate = { bytesPerMs, atMs: nowMs }
+    }
+  }
+
+  #forgetRates(): void {
+    for (const meter of this.#meters.values()) {
+      meter.highestRate = undefined
     }
   }
 }

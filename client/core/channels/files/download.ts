@@ -1,19 +1,28 @@
 // Reads the contents of one accepted file. If an outage ends the stream, the sender opens another,
 // and the download tells it where to continue. offer.ts describes the wire format.
 
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { encode } from '../../../../protocol/core/base/basic-codecs.ts'
+import { concat, equalBytes } from '../../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { ByteStream, Transfer as TransferOptions } from '../../api.ts'
 import { abortedError } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
+import { FILE_REQUEST, type FileRequest, HASH_BYTES, hashRange, RANGE_BYTES_MAX } from './offer.ts'
 import { errorCode, explainReset, resetCodeFor, waitForStep } from './transfer-steps.ts'
 
 export type DownloadOutcome = 'complete' | 'failed'
 
+/** What we have kept from an earlier transfer, and believe to be the beginning of the file. */
+export interface Beginning {
+  readonly contents: Blob
+  /** The range at this position is not the sender's. Discard everything from there, or throw. */
+  truncate(position: number): void
+}
+
 export interface DownloadPlan {
   readonly size: number
-  /** The position from which we want the file. */
-  readonly offset: number
+  readonly beginning: Beginning
   readonly options: TransferOptions
   /** Called exactly once. */
   onEnd(outcome: DownloadOutcome): void
@@ -24,12 +33,17 @@ export class Download {
   readonly #size: number
   readonly #options: TransferOptions
   readonly #onEnd: (outcome: DownloadOutcome) => void
-  /** Includes the offset at which the download began. */
-  #receivedBytes: number
+  readonly #beginning: Beginning
+  /** Includes as much of the beginning as has matched the sender's hashes. */
+  #receivedBytes = 0
+  /** Where the beginning ends. */
+  #keptBytes: number
+  /** What the current stream has delivered of the hash that we have requested. */
+  #hash: Uint8Array = NO_BYTES
   #stream: PeerStream
   #reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>
   /**
-   * A new stream that the sender has opened after an outage. We do not tell it our offset until the
+   * A new stream that the sender has opened after an outage. We do not send our request until the
    * read on the old stream has ended, because that read could still add to `#receivedBytes`.
    */
   #nextStream: PeerStream | undefined
@@ -43,10 +57,11 @@ export class Download {
   #hasEnded = false
   readonly #onAbort = () => this.cancel(abortedError(this.#options.signal))
 
-  constructor(stream: PeerStream, { size, offset, options, onEnd }: DownloadPlan) {
+  constructor(stream: PeerStream, { size, beginning, options, onEnd }: DownloadPlan) {
     this.room = stream.room
     this.#size = size
-    this.#receivedBytes = offset
+    this.#beginning = beginning
+    this.#keptBytes = beginning.contents.size
     this.#options = options
     this.#onEnd = onEnd
     this.#stream = stream
@@ -66,7 +81,7 @@ export class Download {
       // that had no answer, so we must not wait for it.
       this.cancel(explainReset(readError, 'sender'))
     } else {
-      sendOffset(this.#stream, this.#receivedBytes)
+      this.#request()
     }
   }
 
@@ -91,20 +106,18 @@ export class Download {
   async read(): Promise<Uint8Array<ArrayBuffer> | undefined> {
     const size = this.#size
     try {
-      // `waitForStep` rejects if the transfer stalls, or if the sender has left for good.
-      const { done, value } = await waitForStep(
-        this.#readAcrossStreams(),
-        () => this.#stream,
-        'sender',
-        this.#options.timeoutMs,
-      )
+      while (this.#receivedBytes < this.#keptBytes) {
+        await this.#compareNextRange()
+      }
+
+      const value = await this.#readNext()
+      const done = value === undefined
 
       this.#receivedBytes += value?.length ?? 0
 
       const hasWrongSize = done ? this.#receivedBytes < size : this.#receivedBytes > size
       if (hasWrongSize) {
-        const problem = `the file does not have the ${size} bytes that its sender announced`
-        throw new WaypostError('unverified', problem, { hint: 'Ask for the file again.' })
+        throw wrongSizeError(size)
       }
 
       this.#options.onProgress?.(done ? 1 : this.#receivedBytes / size)
@@ -120,6 +133,43 @@ export class Download {
       this.cancel(cause)
       throw cause
     }
+  }
+
+  /** Keeps the next range of our beginning if the sender has the same, and asks for what follows. */
+  async #compareNextRange(): Promise<void> {
+    const range = this.#nextRange
+    const hashes = [hashRange(this.#beginning.contents, range), this.#readHash()] as const
+    const [ours, theirs] = await Promise.all(hashes)
+
+    if (equalBytes(ours, theirs)) {
+      this.#receivedBytes = range.end
+      this.#options.onProgress?.(range.end / this.#size)
+    } else {
+      this.#beginning.truncate(range.start)
+      this.#keptBytes = range.start
+    }
+
+    this.#request()
+  }
+
+  async #readHash(): Promise<Uint8Array> {
+    while (this.#hash.length < HASH_BYTES) {
+      const bytes = await this.#readNext()
+      if (bytes === undefined) {
+        throw wrongSizeError(this.#size)
+      }
+
+      this.#hash = concat([this.#hash, bytes])
+    }
+
+    return this.#hash
+  }
+
+  /** It is empty once nothing is left to compare. */
+  get #nextRange(): FileRequest {
+    const start = this.#receivedBytes
+    const keptAhead = Math.max(0, this.#keptBytes - start)
+    return { start, end: start + Math.min(keptAhead, RANGE_BYTES_MAX) }
   }
 
   /** Switches to a stream with which the sender continues after an outage. */
@@ -149,6 +199,13 @@ export class Download {
     this.#end('failed')
   }
 
+  /** Rejects if the transfer stalls, or if the sender has left for good. */
+  async #readNext(): Promise<Uint8Array<ArrayBuffer> | undefined> {
+    const { timeoutMs } = this.#options
+    const read = waitForStep(this.#readAcrossStreams(), () => this.#stream, 'sender', timeoutMs)
+    return (await read).value
+  }
+
   /** Reads from the current stream. If that has been lost, waits for the sender to resume. */
   async #readAcrossStreams(): Promise<ReadableStreamReadResult<Uint8Array<ArrayBuffer>>> {
     for (;;) {
@@ -173,7 +230,7 @@ export class Download {
         this.#stream = this.#nextStream
         this.#nextStream = undefined
         this.#reader = this.#stream.readable.getReader()
-        return sendOffset(this.#stream, this.#receivedBytes)
+        return this.#request()
       }
 
       await new Promise<void>((resolve) => {
@@ -182,6 +239,11 @@ export class Download {
     }
 
     throw this.#stopReason
+  }
+
+  #request(): void {
+    this.#hash = NO_BYTES
+    sendRequest(this.#stream, this.#nextRange)
   }
 
   #end(outcome: DownloadOutcome): void {
@@ -193,7 +255,7 @@ export class Download {
 
     // The sender has resumed just as the last bytes arrived. Tell it that nothing is missing.
     if (outcome === 'complete' && this.#nextStream !== undefined) {
-      sendOffset(this.#nextStream, this.#size)
+      sendRequest(this.#nextStream, { start: this.#size, end: this.#size })
     }
 
     this.#options.signal?.removeEventListener('abort', this.#onAbort)
@@ -201,10 +263,18 @@ export class Download {
   }
 }
 
-/** Accepts an offer, and asks for the file's contents from this offset on. */
-export function sendOffset(stream: PeerStream, offset: number): void {
-  const writer = stream.writable.getWriter()
+function wrongSizeError(size: number): WaypostError {
+  const problem = `the file does not have the ${size} bytes that its sender announced`
+  return new WaypostError('unverified', problem, { hint: 'Ask for the file again.' })
+}
 
-  // If the answer cannot be sent, the readable fails too, and its error reports the cause.
-  Promise.all([writer.write(encodeCbor([offset], 'offset')), writer.close()]).catch(() => {})
+/** The first request also accepts the offer. */
+export function sendRequest(stream: PeerStream, request: FileRequest): void {
+  const writer = stream.writable.getWriter()
+  const isLast = request.start === request.end
+  const steps = [writer.write(encode(FILE_REQUEST, request)), isLast && writer.close()]
+  writer.releaseLock()
+
+  // If the request cannot be sent, the readable fails too, and its error reports the cause.
+  Promise.all(steps).catch(() => {})
 }

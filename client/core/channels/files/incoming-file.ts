@@ -1,10 +1,11 @@
 // Builds the object that the application gets with the `file` event. Through it, the application
 // declines the file, or receives it either as a stream or as a complete `File`.
 
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { IncomingFile, Transfer as TransferOptions } from '../../api.ts'
 import { checkOptions } from '../../base/options.ts'
-import type { Download } from './download.ts'
-import { type FileOffer, isOffset } from './offer.ts'
+import type { Beginning, Download } from './download.ts'
+import type { FileOffer } from './offer.ts'
 import type { PartialFile } from './partial-file.ts'
 
 const TRANSFER_OPTIONS = ['timeoutMs', 'signal', 'onProgress']
@@ -14,8 +15,8 @@ interface OfferedFile {
   readonly offer: FileOffer
   /** Collects the bytes for `accept()`. It may have some from before the page was reloaded. */
   readonly partial: PartialFile
-  /** Asks the sender for the contents from this offset on. */
-  download(offset: number, options: TransferOptions): Download
+  /** Asks the sender for the contents that follow the beginning. */
+  download(beginning: Beginning, options: TransferOptions): Download
   decline(): void
 }
 
@@ -40,26 +41,33 @@ export async function createIncomingFile(offered: OfferedFile): Promise<Incoming
     metadata,
     receivedBytes: await partial.storedBytes(),
     stream: (options = {}) => {
-      const { offset = 0 } = options
-      if (!isOffset(offset, size)) {
-        throw new RangeError(`file.stream: offset must be a whole number from 0 to ${size}`)
+      checkOptions('file.stream', options, [...TRANSFER_OPTIONS, 'resumeFrom'])
+
+      const { resumeFrom: contents = new Blob([]) } = options
+      if (!(contents instanceof Blob) || contents.size > size) {
+        throw new TypeError(`file.stream: resumeFrom must be a Blob of at most ${size} bytes`)
       }
 
-      checkOptions('file.stream', options, [...TRANSFER_OPTIONS, 'offset'])
       markAccepted('file.stream')
 
-      return download(offset, options).readable()
+      return download({ contents, truncate: refuseToContinue }, options).readable()
     },
     accept: async (options = {}) => {
       checkOptions('file.accept', options, TRANSFER_OPTIONS)
       markAccepted('file.accept')
 
-      const offset = await partial.load()
-      await collect(download(offset, options), partial)
+      await collect(download(await partial.load(), options), partial)
       return partial.finish()
     },
     decline,
   }
+}
+
+/** We cannot take back what the application has already saved. */
+function refuseToContinue(): never {
+  throw new WaypostError('unverified', '`resumeFrom` is not the beginning of the offered file', {
+    hint: 'Delete what you have saved, and ask for the file again.',
+  })
 }
 
 async function collect(download: Download, partial: PartialFile): Promise<void> {

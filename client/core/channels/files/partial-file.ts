@@ -3,6 +3,7 @@
 // reloaded page can continue the download.
 
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import type { Beginning } from './download.ts'
 import { type FileOffer, PART_BYTES } from './offer.ts'
 import { capacityFor, type FileStorage, StoredParts } from './stored-parts.ts'
 
@@ -22,25 +23,18 @@ export class PartialFile {
     this.#offer = offer
 
     if (storage !== undefined && capacityFor(offer.size) > 0) {
-      this.#stored = new StoredParts(storage, fileId, offer)
+      this.#stored = new StoredParts(storage, fileId, offer.size)
     }
   }
 
-  /**
-   * Returns how much of the file an earlier page has stored. If the result is above 0, applications
-   * assume that the user has accepted this file before, and do not ask again. A sender could abuse
-   * that by offering the same bytes under another name or type, so such parts do not count.
-   */
+  /** Returns how much of the file an earlier page has stored. */
   async storedBytes(): Promise<number> {
-    const partCount = (await this.#stored?.countUnderSameName()) ?? 0
+    const partCount = (await this.#stored?.count()) ?? 0
     return partCount * PART_BYTES
   }
 
-  /**
-   * Loads the stored parts, and resolves to their size. The file has been accepted by now, so it no
-   * longer matters under which name they were stored.
-   */
-  async load(): Promise<number> {
+  /** Loads the stored parts. The download checks them before it appends anything. */
+  async load(): Promise<Beginning> {
     let part = await this.#stored?.get(0)
 
     while (part !== undefined) {
@@ -48,7 +42,10 @@ export class PartialFile {
       part = await this.#stored?.get(this.#parts.length)
     }
 
-    return this.#parts.length * PART_BYTES
+    return {
+      contents: new Blob(this.#parts),
+      truncate: (position) => void this.#parts.splice(position / PART_BYTES),
+    }
   }
 
   async append(bytes: Uint8Array): Promise<void> {

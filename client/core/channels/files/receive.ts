@@ -2,17 +2,17 @@
 // stream after another until it has all bytes.
 //
 // A new stream continues a download only if it comes from the same endpoint, belongs to the same
-// call of `sendFile`, and announces the same contents. Anything else is a new offer, whose id
-// contains the sender's peer id. So no peer can add bytes to another peer's file.
+// call of `sendFile`, and announces the same file. Anything else is a new offer, whose id
+// depends on the sender's peer id. So no peer can add bytes to another peer's file.
 
 import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { Endpoint } from '../../base/endpoint.ts'
 import type { PeerStream } from '../../streams/stream.ts'
 import type { OfferResult } from '../transfers.ts'
-import { Download, type DownloadOutcome, type DownloadPlan, sendOffset } from './download.ts'
+import { Download, type DownloadOutcome, type DownloadPlan, sendRequest } from './download.ts'
 import { createIncomingFile } from './incoming-file.ts'
-import { DECLINED, parseOffer } from './offer.ts'
+import { DECLINED, fileIdOf, parseOffer } from './offer.ts'
 import { PartialFile } from './partial-file.ts'
 import type { FileStorage } from './stored-parts.ts'
 
@@ -43,9 +43,9 @@ export class Downloads {
   async receiveOffer(stream: PeerStream, from: Endpoint, header: unknown): Promise<OfferResult> {
     const offer = parseOffer(header)
 
-    // `fileId` identifies the contents, and stays the same when either page reloads. `transferKey`
+    // `fileId` identifies the file, and stays the same when either page reloads. `transferKey`
     // identifies one call of `sendFile`, and matches a resumed stream to its download.
-    const fileId = `${from.id}-${offer.hash}-${offer.size}`
+    const fileId = await fileIdOf(from.id, offer)
     const transferKey = `${fileId} ${from.connectionId} ${offer.call}`
 
     if (offer.isResumed) {
@@ -57,8 +57,8 @@ export class Downloads {
       offer,
       partial: new PartialFile(this.#storage, fileId, offer),
       decline: () => stream.reset(DECLINED),
-      download: (offset, options) =>
-        this.#start(transferKey, stream, { size: offer.size, offset, options }),
+      download: (beginning, options) =>
+        this.#start(transferKey, stream, { size: offer.size, beginning, options }),
     })
 
     return { kind: 'file', file }
@@ -87,7 +87,7 @@ export class Downloads {
       download.resume(stream)
     } else if (this.#finished.has(transferKey)) {
       // We have the whole file, but the sender missed our confirmation.
-      sendOffset(stream, size)
+      sendRequest(stream, { start: size, end: size })
     } else {
       // The download has failed or was cancelled in the meantime.
       stream.reset()

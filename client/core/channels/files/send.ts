@@ -1,9 +1,7 @@
-// Implements `channel.sendFile()`. It hashes the file once, starts an `Upload` (upload.ts) for each
-// recipient, and combines their progress and their results. The *owner* is the room or the client
-// that the channel belongs to.
+// Implements `channel.sendFile()`. It starts an `Upload` (upload.ts) for each recipient, and
+// combines their progress and their results. The *owner* is the room or the client that the channel
+// belongs to.
 
-import { concat } from '../../../../protocol/core/base/bytes.ts'
-import { toHex } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../../protocol/core/base/promises.ts'
 import type { FileResult, RoomFileOptions, To } from '../../api.ts'
@@ -11,11 +9,10 @@ import { TIMER_MAX_MS } from '../../base/clock.ts'
 import { type Endpoint, toContact } from '../../base/endpoint.ts'
 import { report } from '../../base/listeners.ts'
 import { checkDuration, checkOptions } from '../../base/options.ts'
-import { openSuite } from '../../identity/open-suite.ts'
 import { isList, sendToEach } from '../recipients.ts'
-import { checkSignal, findPermittedRecipient, type TransferOwner } from '../transfers.ts'
-import { PART_BYTES } from './offer.ts'
-import { readPart, type SendFileCall, Upload } from './upload.ts'
+import { findPermittedRecipient, type TransferOwner } from '../transfers.ts'
+import { sampleOf } from './offer.ts'
+import { type SendFileCall, Upload } from './upload.ts'
 
 const OPTIONS = [
   'to',
@@ -68,7 +65,7 @@ export async function sendFile(
 /** One call of `sendFile()`. */
 class FileSending {
   readonly #owner: TransferOwner
-  /** Hashes the file. That happens once, and only after we know that we may send it. */
+  /** Describes the file. That happens once, and only after we know that we may send it. */
   readonly #prepare: () => Promise<SendFileCall>
   /** The progress of each recipient that has accepted the file and has not failed. */
   readonly #fractions = new Map<Endpoint, number>()
@@ -151,36 +148,13 @@ function requireEveryone(owner: TransferOwner): readonly Endpoint[] {
 }
 
 async function createOffer(file: Blob, options: RoomFileOptions): Promise<SendFileCall['offer']> {
-  const { metadata, signal } = options
+  const { metadata } = options
   const { name = 'file', type, size } = file as File
   const callNumber = ++lastCallNumber
-  const hash = await hashFile(file, signal)
 
-  return { name, type, size, metadata, call: callNumber, hash }
+  return { name, type, size, metadata, call: callNumber, sample: await sampleOf(file) }
 }
 
 function average(values: readonly number[]): number {
   return values.reduce((sum, value) => sum + value, 0) / values.length
-}
-
-/**
- * Hashes the whole file, because a name, a size and a date do not prove that two files are the
- * same. WebCrypto cannot hash a stream, so the result is a hash of the hashes of the parts.
- */
-async function hashFile(file: Blob, signal: AbortSignal | undefined): Promise<string> {
-  const suite = await openSuite()
-  const { sha256 } = suite.hash
-  const partHashes: Uint8Array[] = []
-
-  // The offer waits for this, so each part is read while the one before it is being hashed.
-  let hashing: Promise<unknown> | undefined
-  for (let position = 0; position < file.size; position += PART_BYTES) {
-    checkSignal(signal)
-    const [part] = await Promise.all([readPart(file, position), hashing])
-    hashing = sha256(part).then((hash) => partHashes.push(hash))
-  }
-
-  await hashing
-
-  return toHex(await sha256(concat(partHashes)))
 }

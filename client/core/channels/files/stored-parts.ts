@@ -2,14 +2,14 @@
 //
 // Part n is stored under `files/ID/n`, and `files/index/ID` holds an `IndexEntry`. The storage is
 // only a cache: if it fails, the failure is counted, and the transfer goes on. Tabs need no lock,
-// because the id determines the contents of every part, and a file's parts are always written and
-// deleted together with its index entry.
+// because a download compares the parts with the sender's before it uses them, and a file's parts
+// are always written and deleted together with its index entry.
 
 import { encodeCbor, tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { wallClockMs } from '../../base/clock.ts'
 import type { Storage } from '../../identity/storage.ts'
-import { type FileOffer, PART_BYTES } from './offer.ts'
+import { PART_BYTES } from './offer.ts'
 
 /** All incomplete files share this quota, so that a sender cannot fill the disk. */
 const QUOTA_PARTS = (2_048 * MIB) / PART_BYTES
@@ -22,8 +22,6 @@ interface IndexEntry {
   readonly capacity: number
   /** How many parts are stored. */
   readonly partCount: number
-  /** The name and type under which the user accepted the file. */
-  readonly nameAndType: string
 }
 
 export interface FileStorage {
@@ -42,20 +40,17 @@ export class StoredParts {
   readonly #onFailure: FileStorage['onFailure']
   readonly #fileId: string
   readonly #capacity: number
-  readonly #nameAndType: string
 
-  constructor({ storage, onFailure }: FileStorage, fileId: string, offer: FileOffer) {
+  constructor({ storage, onFailure }: FileStorage, fileId: string, size: number) {
     this.#storage = storage
     this.#onFailure = onFailure
     this.#fileId = fileId
-    this.#capacity = capacityFor(offer.size)
-    this.#nameAndType = JSON.stringify([offer.name, offer.type])
+    this.#capacity = capacityFor(size)
   }
 
-  /** Counts the stored parts, unless they were accepted under another name or type. */
-  async countUnderSameName(): Promise<number> {
-    const entry = await this.#readEntry()
-    return entry?.nameAndType === this.#nameAndType ? entry.partCount : 0
+  async count(): Promise<number> {
+    const entry = await this.#read(INDEX_PREFIX + this.#fileId)
+    return entry === undefined ? 0 : decodeEntry(entry).partCount
   }
 
   async get(index: number): Promise<Uint8Array | undefined> {
@@ -77,18 +72,12 @@ export class StoredParts {
     return this.#storage.get(key).catch(this.#onFailure)
   }
 
-  async #readEntry(): Promise<IndexEntry | undefined> {
-    const bytes = await this.#read(INDEX_PREFIX + this.#fileId)
-    return bytes && decodeEntry(bytes)
-  }
-
   /**
    * Stores a part, and then deletes old files if the total exceeds the quota. The total is computed
    * from the parts that are really stored, so it also covers downloads that run at the same time.
    */
   async #write(index: number, part: Uint8Array): Promise<void> {
-    const previous = await this.#readEntry()
-    const partCount = previous?.partCount ?? 0
+    const partCount = await this.count()
     if (index > partCount) {
       // A download can only continue from parts that have no gap. Some earlier parts of this file
       // are not in the storage, so this one would be useless.
@@ -99,7 +88,6 @@ export class StoredParts {
       writtenAtMs: wallClockMs(),
       capacity: this.#capacity,
       partCount: Math.max(partCount, index + 1),
-      nameAndType: this.#nameAndType,
     })
     await this.#storage.commit(
       new Map([
@@ -129,13 +117,13 @@ async function deleteOldFiles(storage: Storage): Promise<void> {
   }
 }
 
-function encodeEntry({ writtenAtMs, capacity, partCount, nameAndType }: IndexEntry): Uint8Array {
-  return encodeCbor([writtenAtMs, capacity, partCount, nameAndType], 'index')
+function encodeEntry({ writtenAtMs, capacity, partCount }: IndexEntry): Uint8Array {
+  return encodeCbor([writtenAtMs, capacity, partCount], 'index')
 }
 
 function decodeEntry(bytes: Uint8Array): IndexEntry {
-  const [writtenAtMs, capacity, partCount, nameAndType] = tryDecodeCbor(bytes)
-  return { writtenAtMs, capacity, partCount, nameAndType } as IndexEntry
+  const [writtenAtMs, capacity, partCount] = tryDecodeCbor(bytes)
+  return { writtenAtMs, capacity, partCount } as IndexEntry
 }
 
 function partKey(id: string, index: number): string {

@@ -9,10 +9,10 @@
 // probably reloaded its page, so that tab gets a fresh offer. No other peer is ever offered the
 // file.
 
-import { tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { tryDecode } from '../../../../protocol/core/base/basic-codecs.ts'
+import { concat } from '../../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
-import { readStream } from '../../../../protocol/core/base/read-stream.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { TICK_MS } from '../../../../protocol/core/channels/stall-detector.ts'
 import type { RoomFileOptions } from '../../api.ts'
@@ -25,7 +25,16 @@ import {
   openWithHeader,
   type TransferOwner,
 } from '../transfers.ts'
-import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
+import {
+  DECLINED,
+  FILE_REQUEST,
+  type FileOffer,
+  type FileRequest,
+  hashRange,
+  RANGE_BYTES_MAX,
+  REQUEST_BYTES,
+  readRange,
+} from './offer.ts'
 import {
   errorCode,
   explainReset,
@@ -37,8 +46,8 @@ import {
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024
-/** The receiver answers an offer with a single CBOR number, which takes at most this many bytes. */
-const ANSWER_BYTES_MAX = 9
+/** The first write waits for a read of this size. Later reads overlap with the writing. */
+const READ_BYTES = 16 * WRITE_BYTES
 /**
  * After an outage, we may see the receiver in the room before it sees us, and until then it refuses
  * our offers as coming from a stranger. We give up after this many such refusals.
@@ -65,8 +74,7 @@ interface SentOffer {
 }
 
 interface AcceptedOffer extends SentOffer {
-  /** The position from which the receiver wants the file. */
-  readonly offset: number
+  readonly request: FileRequest
 }
 
 /** Sends the file to one recipient, over as many streams as that takes. */
@@ -129,31 +137,47 @@ export class Upload {
 
   /** The peer's application answers a new offer. It has until the stream's timeout to decide. */
   #waitForDecision(sent: SentOffer): Promise<AcceptedOffer> {
-    const answer = readOffset(sent.stream, this.#call.offer.size)
+    const answer = readRequest(sent.stream, this.#call.offer.size)
     const problem = 'the receiver did not answer the offer of the file'
     return requireAcceptance(sent, sent.stream.failIfStalled(answer, problem))
   }
 
   /** A resumed offer is answered automatically, so we wait for it as we do for any write. */
-  #waitForResumeOffset(sent: SentOffer, timeoutMs: number | undefined): Promise<AcceptedOffer> {
-    const answer = readOffset(sent.stream, this.#call.offer.size)
+  #waitForRequest(sent: SentOffer, timeoutMs: number | undefined): Promise<AcceptedOffer> {
+    const answer = readRequest(sent.stream, this.#call.offer.size)
     return requireAcceptance(sent, waitForReceiver(answer, sent.stream, timeoutMs))
   }
 
-  /** Writes the file from `offset` on, and waits for the confirmation of its last byte. */
-  async #send({ stream, offset }: AcceptedOffer): Promise<void> {
+  /** Writes what the receiver has requested, and waits for the confirmation of the last byte. */
+  async #send({ stream, request }: AcceptedOffer): Promise<void> {
     const { file, options } = this.#call
     const writer = stream.writable.getWriter()
-    const wait = (step: Promise<unknown>) => waitForReceiver(step, stream, options.timeoutMs)
+    const wait = <Result>(step: Promise<Result>) => waitForReceiver(step, stream, options.timeoutMs)
 
-    for (let position = offset; position < file.size; position += PART_BYTES) {
-      const part = await readPart(file, position)
+    const write = (position: number, bytes: Uint8Array) => {
+      this.#progressAtMs = nowMs()
+      this.#onProgress(position / file.size)
+      return wait(writer.write(bytes))
+    }
 
-      for (let start = 0; start < part.length; start += WRITE_BYTES) {
-        this.#progressAtMs = nowMs()
-        this.#onProgress((position + start) / file.size)
-        await wait(writer.write(part.subarray(start, start + WRITE_BYTES)))
+    let { start, end } = request
+    while (start < end) {
+      await write(start, await hashRange(file, { start, end }))
+      ;({ start, end } = await wait(readRequest(stream, file.size)))
+    }
+
+    stream.expect(file.size - start)
+
+    const readAt = (position: number) => readRange(file, position, position + READ_BYTES)
+    const writeAt = async (position: number, bytes: Uint8Array) => {
+      for (let offset = 0; offset < bytes.length; offset += WRITE_BYTES) {
+        await write(position + offset, bytes.subarray(offset, offset + WRITE_BYTES))
       }
+    }
+
+    let bytes = await readAt(start)
+    for (let position = start; position < file.size; position += READ_BYTES) {
+      ;[bytes] = await Promise.all([readAt(position + READ_BYTES), writeAt(position, bytes)])
     }
 
     this.#progressAtMs = nowMs()
@@ -206,7 +230,7 @@ export class Upload {
     this.#call.ruledOutTabs.add(lost.endpoint.connectionId)
 
     const sent = await this.#sendOffer(lost.endpoint, { isResumed: true, timeoutMs })
-    return this.#waitForResumeOffset(sent, timeoutMs)
+    return this.#waitForRequest(sent, timeoutMs)
   }
 
   /** Resolves to undefined if the peer has no new tab that could be the reloaded page. */
@@ -291,9 +315,12 @@ function waitForReceiver<Result>(
 }
 
 /** Waits for the answer to an offer. If there is none, this ends the stream and explains why. */
-async function requireAcceptance(sent: SentOffer, answer: Promise<number>): Promise<AcceptedOffer> {
+async function requireAcceptance(
+  sent: SentOffer,
+  answer: Promise<FileRequest>,
+): Promise<AcceptedOffer> {
   try {
-    return { ...sent, offset: await answer }
+    return { ...sent, request: await answer }
   } catch (error) {
     sent.stream.abort(error, resetCodeFor(error))
 
@@ -307,28 +334,31 @@ async function requireAcceptance(sent: SentOffer, answer: Promise<number>): Prom
   }
 }
 
-/** Reads the receiver's answer to an offer: the position from which it wants the file. */
-async function readOffset(stream: PeerStream, size: number): Promise<number> {
-  const answer = await readStream(stream.readable, ANSWER_BYTES_MAX)
-  const [offset] = tryDecodeCbor(answer ?? new Uint8Array())
-  if (isOffset(offset, size)) {
-    return offset
+/** Reads the receiver's next request. It sends no other until this one has been answered. */
+async function readRequest(stream: PeerStream, size: number): Promise<FileRequest> {
+  const reader = stream.readable.getReader()
+  let bytes = new Uint8Array()
+  let request: FileRequest | undefined
+
+  // The request for the contents is the last one, so the receiver's half must end after it.
+  while (bytes.length < REQUEST_BYTES || (request && request.start === request.end)) {
+    const { done, value } = await reader.read()
+    if (done) {
+      break
+    }
+
+    bytes = concat([bytes, value])
+    request = tryDecode(FILE_REQUEST, bytes)
+  }
+
+  reader.releaseLock()
+
+  const { start = 0, end = -1 } = request ?? {}
+  if (start <= end && end <= Math.min(size, start + RANGE_BYTES_MAX)) {
+    return { start, end }
   }
 
   throw new WaypostError('unverified', 'the receiver asked for a position outside the file', {
     hint: 'Send the file again.',
   })
-}
-
-/**
- * Reads the part that begins at `position`. Browsers refuse to read a file that has changed on disk
- * since it was chosen, so the bytes always match the hash in our offer.
- */
-export async function readPart(file: Blob, position: number): Promise<Uint8Array<ArrayBuffer>> {
-  try {
-    return new Uint8Array(await file.slice(position, position + PART_BYTES).arrayBuffer())
-  } catch (cause) {
-    const hint = 'It may have been changed or deleted. `cause` has the details.'
-    throw new WaypostError('storage-failed', 'the file could not be read', { cause, hint })
-  }
 }

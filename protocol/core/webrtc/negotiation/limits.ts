@@ -24,6 +24,8 @@ export const SMALL_ROOM_PEERS_MAX = 10
  * through the relay.
  */
 export const CONNECTIONS_MAX = 20
+/** Maximum number of extra connections for large transfers, which is enough for four peers. */
+export const EXTRA_CONNECTIONS_MAX = 12
 /**
  * A client with more direct connections than this declines new connections that only a feature
  * needs. The connection pool has a lower limit by default, which leaves capacity for incoming
