@@ -1,6 +1,6 @@
 // Starts Chromium for a benchmark.
 
-import { chromium, type LaunchOptions, type Page } from 'playwright-core'
+import { type CDPSession, chromium, type LaunchOptions, type Page } from 'playwright-core'
 import { launchOptions } from '../test/support/browser.ts'
 import { trustFlag } from './front.ts'
 
@@ -12,7 +12,7 @@ export async function openBrowser(
   options: LaunchOptions = {},
 ): Promise<NewPage> {
   const browser = stack.use(await chromium.launch(await withDefaults(options)))
-  return async () => reportErrors(await browser.newPage())
+  return async () => prepare(await browser.newPage())
 }
 
 /** The pages are tabs of one profile, whose cache and storage are on the disk. */
@@ -21,7 +21,7 @@ export async function openProfile(
   options: LaunchOptions,
 ): Promise<NewPage> {
   const profile = stack.use(await chromium.launchPersistentContext('', await withDefaults(options)))
-  return async () => reportErrors(await profile.newPage())
+  return async () => prepare(await profile.newPage())
 }
 
 async function withDefaults(options: LaunchOptions): Promise<LaunchOptions> {
@@ -33,10 +33,28 @@ async function withDefaults(options: LaunchOptions): Promise<LaunchOptions> {
   return { executablePath, args: [...flags, '--no-proxy-server', await trustFlag()], ...options }
 }
 
-function reportErrors(page: Page): Page {
+async function prepare(page: Page): Promise<Page> {
+  await stopObservingNetwork(page)
   return page.on('pageerror', (error) => {
     process.stderr.write(`page error: ${error.stack ?? error.message}\n`)
   })
+}
+
+/** The private parts of a page that lead to Playwright's own DevTools session. */
+interface PageInternals {
+  readonly _connection: {
+    toImpl(page: Page): { delegate: { _mainFrameSession: { _client: Pick<CDPSession, 'send'> } } }
+  }
+}
+
+/**
+ * Playwright has Chromium send it a copy of every WebSocket frame and request body, which takes
+ * several times as long as the transfer itself. It has no option against that, and only the session
+ * that asked for the copies can end them. Afterwards, the page emits no network events.
+ */
+export async function stopObservingNetwork(page: Page): Promise<void> {
+  const { delegate } = (page as unknown as PageInternals)._connection.toImpl(page)
+  await delegate._mainFrameSession._client.send('Network.disable')
 }
 
 /**

@@ -8,6 +8,7 @@ import { roundMs } from '../test/compute/scenarios.ts'
 import { TestBrowser } from '../test/support/browser.ts'
 import { LocalEdge } from '../test/support/local-edge.ts'
 import { type Benchmark, type Row, row } from './benchmark.ts'
+import { stopObservingNetwork } from './browser.ts'
 
 const PAGES = 8
 const LENGTH = 1_000_000
@@ -207,6 +208,7 @@ const inPages: Benchmark = {
       }
 
       for (const page of pages) {
+        await stopObservingNetwork(page)
         await openComputeIn(page, { edge: edge.url, room: 'bench' })
       }
 

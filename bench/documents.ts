@@ -99,6 +99,25 @@ async function shareText(writer: Page, reader: Page, text = smallText()): Promis
   await Promise.all([call(writer, 'saved'), sleep(SETTLE_MS)])
 }
 
+declare global {
+  /** The size of all WebSocket messages that the page has received. */
+  var socketBytes: number
+}
+
+/** Runs in the page before its scripts. */
+function countSocketBytes(): void {
+  globalThis.socketBytes = 0
+  globalThis.WebSocket = class extends WebSocket {
+    constructor(...args: ConstructorParameters<typeof WebSocket>) {
+      super(...args)
+      this.addEventListener('message', ({ data }) => {
+        // All three libraries receive binary messages as ArrayBuffers.
+        socketBytes += typeof data === 'string' ? data.length : data.byteLength
+      })
+    }
+  }
+}
+
 /** Opens a writer and a reader for each library, on this machine and without TLS. */
 async function openPairs(stack: AsyncDisposableStack) {
   installFolder('bench/competitors')
@@ -112,13 +131,8 @@ async function openPairs(stack: AsyncDisposableStack) {
   progress.show('opening the documents')
   const newPage = await openBrowser(stack)
   return byName(LIBRARIES, async (library) => {
-    const pair = { writer: await newPage(), reader: await newPage(), receivedBytes: 0 }
-    const { writer, reader } = pair
-    reader.on('websocket', (socket) =>
-      socket.on('framereceived', ({ payload }) => {
-        pair.receivedBytes += payload.length
-      }),
-    )
+    const [writer, reader] = [await newPage(), await newPage()]
+    await reader.addInitScript(countSocketBytes)
 
     const query = `name=text&server=http://127.0.0.1:${ports[library]}`
     const url = `http://127.0.0.1:${site.port}/${pageOf('document', library)}/?${query}`
@@ -126,7 +140,7 @@ async function openPairs(stack: AsyncDisposableStack) {
     await reader.goto(url)
     await shareText(writer, reader)
 
-    return pair
+    return { writer, reader }
   })
 }
 
@@ -142,16 +156,12 @@ export const typing: Benchmark = {
     // The writers pause at random, so their keystrokes interleave and rarely compete for the CPU.
     const results = await together(LIBRARIES, rounds, async (library) => {
       const pair = pairs[library]
-      const bytesBefore = pair.receivedBytes
+      const bytesBefore = await pair.reader.evaluate(() => socketBytes)
       const typed = await call(pair.writer, 'type', KEYSTROKES_PER_RUN, KEYSTROKE_PAUSE_MS)
       await call(pair.reader, 'shownAt', typed.at(-1)![0])
+      const bytesAfter = await pair.reader.evaluate(() => socketBytes)
 
-      return {
-        library,
-        typed,
-        bytes: (pair.receivedBytes - bytesBefore) / typed.length,
-        delayMs: 0,
-      }
+      return { library, typed, bytes: (bytesAfter - bytesBefore) / typed.length, delayMs: 0 }
     })
 
     // The times are collected afterwards, so that collecting them cannot delay another library's

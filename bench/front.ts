@@ -14,6 +14,11 @@ import { servePage } from './site.ts'
 const PROXY_HEADERS = { 'x-forwarded-proto': 'https' }
 /** HTTP/2 forbids these headers of HTTP/1.1. */
 const CONNECTION_HEADERS = ['connection', 'keep-alive', 'transfer-encoding']
+/**
+ * Node's default window of 64 KiB would limit an upload to that much for each round trip. This one
+ * is large enough that only TCP sets the pace.
+ */
+const HTTP2_WINDOW_BYTES = 16 * 1024 * 1024
 
 /** A private key and its self-signed certificate, in one PEM text. */
 const credentials = cached(async () => {
@@ -36,7 +41,16 @@ export async function trustFlag(): Promise<string> {
 /** Creates a server that passes every request that is not for a page on to `port`. */
 export async function createFront(stack: AsyncDisposableStack, port: number): Promise<Server> {
   const pem = await credentials()
-  const front = createSecureServer({ key: pem, cert: pem, allowHTTP1: true, noDelay: true })
+  const front = createSecureServer({
+    key: pem,
+    cert: pem,
+    allowHTTP1: true,
+    noDelay: true,
+    settings: { initialWindowSize: HTTP2_WINDOW_BYTES },
+  })
+
+  // That setting is the window of each request. The connection as a whole has another one.
+  front.on('session', (session) => session.setLocalWindowSize(HTTP2_WINDOW_BYTES))
 
   front.on('request', (request, response) => {
     if (!servePage(request.url, response)) {

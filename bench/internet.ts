@@ -33,6 +33,7 @@ export const SAME_MACHINE: Conditions = { roundTripMs: 0, isLoopback: true }
 /** Behind NATs, but without any delay or limit. */
 export const NEXT_DOOR: Conditions = { roundTripMs: 0 }
 export const FIBRE: Conditions = { roundTripMs: 30 }
+export const LOSSY: Conditions = { roundTripMs: 30, lossPercent: 0.5 }
 export const BROADBAND: Conditions = {
   roundTripMs: 30,
   downBytesPerSecond: 50_000_000 / 8,
@@ -64,12 +65,17 @@ export async function openInternet(
     return onLoopback(stack, conditions)
   }
 
-  if ((await obstacleToEmulation()) !== undefined) {
-    const caveat = 'without NATs, STUN or distance between the peers'
-    return { ...onLoopback(stack, conditions), caveat }
+  const obstacle = await obstacleToEmulation()
+  if (obstacle === undefined) {
+    return emulate(stack, conditions)
   }
 
-  return emulate(stack, conditions)
+  if (guest.lossPercent !== undefined) {
+    throw new Error(`packet loss cannot be measured on this machine, because ${obstacle}`)
+  }
+
+  const caveat = 'without NATs, STUN or distance between the peers'
+  return { ...onLoopback(stack, conditions), caveat }
 }
 
 async function emulate(
@@ -121,10 +127,11 @@ async function emulate(
 }
 
 function netemSettings(conditions: Conditions): string[] {
-  const { roundTripMs, downBytesPerSecond = 0, upBytesPerSecond = 0 } = conditions
+  const { roundTripMs, lossPercent = 0, downBytesPerSecond = 0, upBytesPerSecond = 0 } = conditions
   const kilobits = (bytes: number) => (bytes * 8) / 1_000
   return [
     `delay=${roundTripMs / 2}`,
+    `loss=${lossPercent}`,
     `rate=${kilobits(downBytesPerSecond)}`,
     `uprate=${kilobits(upBytesPerSecond)}`,
   ]

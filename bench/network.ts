@@ -8,6 +8,8 @@ export interface Conditions {
   readonly roundTripMs: number
   readonly downBytesPerSecond?: number
   readonly upBytesPerSecond?: number
+  /** The share of packets that are lost in each direction. Only the NAT emulator can lose any. */
+  readonly lossPercent?: number
   /** True if the peers use the loopback interface, and so have no NATs between them. */
   readonly isLoopback?: boolean
 }

@@ -8,7 +8,7 @@ import { laptop, sameMachine, script, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
 import { reopening, typing } from './documents.ts'
-import { distantFile, largeFile } from './file.ts'
+import { distantChat, distantFile, lossyFile, nearbyFile } from './file.ts'
 import { joinNewRoom, joinNewVisitor } from './join.ts'
 import { mail } from './mail.ts'
 import { idleMemory } from './memory.ts'
@@ -23,13 +23,13 @@ import { streamDirect, streamRelay } from './stream.ts'
 import { topicFanOut } from './topics.ts'
 import { slowUplink } from './uplink.ts'
 
-/** The scenarios that users meet. They run by default, and all goals belong to them. */
+/** The scenarios that users meet. They run by default. */
 const HEADLINE: readonly Benchmark[] = [
   laptop,
   slowPhone,
   script,
   reopening,
-  largeFile,
+  nearbyFile,
   slowUplink,
   newcomer,
   coldStart,
@@ -41,6 +41,8 @@ const ALL: readonly Benchmark[] = [
   sameMachine,
   typing,
   distantFile,
+  lossyFile,
+  distantChat,
   streamRelay,
   streamDirect,
   mail,

@@ -4,7 +4,7 @@
 
 import type { Page } from 'playwright-core'
 import type { Peer } from '../client/index.ts'
-import { type Benchmark, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
+import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
 import { openBrowser } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { bareWorker, startWorkerd } from './server.ts'
@@ -266,7 +266,12 @@ async function encrypted(
 type Transfer = typeof ours
 
 /** Compares Waypost with the `baselines`, which use the bare object. */
-function stream(path: Path, title: string, baselines: Record<string, Transfer>): Benchmark {
+function stream(
+  path: Path,
+  title: string,
+  baselines: Record<string, Transfer>,
+  goals: Goal[] = [],
+): Benchmark {
   const name = `stream/${path}`
   const transfers: Record<string, Transfer> = { [WAYPOST]: ours, ...baselines }
   return {
@@ -294,15 +299,20 @@ function stream(path: Path, title: string, baselines: Record<string, Transfer>):
         )
       })
 
-      return [{ name, title, unit: 'ms', samples, goals: [] }]
+      return [{ name, title, unit: 'ms', samples, goals }]
     },
   }
 }
 
-export const streamRelay = stream('relay', 'Streaming 10 MB over the relay', {
-  'bare sockets': bare,
-  'cipher alone': encrypted,
-})
+export const streamRelay = stream(
+  'relay',
+  'Streaming 10 MB over the relay',
+  {
+    'bare sockets': bare,
+    'cipher alone': encrypted,
+  },
+  [{ max: 4.5, relativeTo: 'bare sockets' }],
+)
 export const streamDirect = stream('direct', 'Streaming 10 MB over a direct connection', {
   'data channel': bare,
 })

@@ -11,37 +11,54 @@ import {
   within,
 } from './benchmark.ts'
 import { BROADBAND } from './internet.ts'
+import type { Conditions } from './network.ts'
 import type {} from './pages/upload-waypost.ts'
-import { openHosts } from './visits.ts'
+import { openHosts, timeTransfer } from './visits.ts'
 
-const FILE_BYTES = 4_000_000
-/** A transfer that takes longer has stalled, which fails the benchmark. */
-const STALLED_MS = 20_000
+interface Upload {
+  readonly bytes: number
+  readonly conditions: Conditions
+  /** A transfer that takes longer has stalled, which fails the benchmark. */
+  readonly stalledMs: number
+}
+
+/** Lets the guest send a file in each run, and times the file and the chat messages meanwhile. */
+export async function measureUploads({ bytes, conditions, stalledMs }: Upload, runs: number) {
+  await using stack = new AsyncDisposableStack()
+  const setup = { library: WAYPOST } as const
+  const hosts = await openHosts(stack, { app: 'upload', setups: [setup], conditions })
+
+  const results = await inTurns([WAYPOST], runs, async () => {
+    await using visit = await hosts.visit({ ...setup, query: { bytes: `${bytes}` } })
+    const timeMs = await timeTransfer(visit, stalledMs)
+    if (timeMs === undefined) {
+      throw new Error(`the transfer took more than ${stalledMs / 1_000} s`)
+    }
+
+    const echoed = visit.page.evaluate(() => chatRoundTripsMs)
+    return { timeMs, roundTripsMs: await within(stalledMs, 'the last chat message', echoed) }
+  })
+
+  return {
+    seconds: samplesOf(results, ({ timeMs }) => timeMs / 1_000),
+    chatMs: samplesOf(results, ({ roundTripsMs }) => quantile(roundTripsMs, 0.95)),
+    caveats: caveatsOf(hosts.internet.caveat),
+  }
+}
 
 export const slowUplink: Benchmark = {
   name: 'uplink',
   async run({ rounds }) {
-    await using stack = new AsyncDisposableStack()
-    const setup = { library: WAYPOST, lacksNativeAlgorithms: true } as const
-    const hosts = await openHosts(stack, { app: 'upload', setups: [setup], conditions: BROADBAND })
-
     // A stall is a matter of chance, so this takes twice as many samples as other benchmarks.
-    const results = await inTurns([WAYPOST], 2 * rounds, async () => {
-      await using visit = await hosts.visit({ ...setup, query: { bytes: `${FILE_BYTES}` } })
-      const startedAtMs = await visit.timeOf('direct')
-      const arrivedAtMs = await within(STALLED_MS, 'the transfer', visit.timeOf('answered'))
-      const roundTripsMs = await visit.page.evaluate(() => chatRoundTripsMs)
+    const upload = { bytes: 4_000_000, conditions: BROADBAND, stalledMs: 20_000 }
+    const { seconds, chatMs, caveats } = await measureUploads(upload, 2 * rounds)
 
-      return { seconds: (arrivedAtMs - startedAtMs) / 1_000, chatMs: quantile(roundTripsMs, 0.95) }
-    })
-
-    const caveats = caveatsOf(hosts.internet.caveat)
     return [
       {
         name: 'uplink/file',
         title: 'A 4 MB file over a 10 Mbit/s uplink',
         unit: 's',
-        samples: samplesOf(results, ({ seconds }) => seconds),
+        samples: seconds,
         goals: [{ max: 5 }],
         caveats,
       },
@@ -49,7 +66,7 @@ export const slowUplink: Benchmark = {
         name: 'uplink/chat',
         title: 'The round trip of chat messages meanwhile, p95',
         unit: 'ms',
-        samples: samplesOf(results, ({ chatMs }) => chatMs),
+        samples: chatMs,
         goals: [{ max: 300 }],
         caveats,
       },

@@ -128,3 +128,18 @@ export async function openHosts<Name extends Library>(
 
   return { internet, visit }
 }
+
+/**
+ * Resolves to the milliseconds from the direct link until the file has arrived, or to undefined if
+ * that takes longer than `limitMs`.
+ */
+export async function timeTransfer(visit: Visit, limitMs: number): Promise<number | undefined> {
+  const startedAtMs = await visit.timeOf('direct')
+
+  const stalled = Promise.withResolvers<undefined>()
+  const timer = setTimeout(stalled.resolve, limitMs)
+  const arrival = Promise.race([visit.timeOf('answered'), stalled.promise])
+  const arrivedAtMs = await arrival.finally(() => clearTimeout(timer))
+
+  return arrivedAtMs === undefined ? undefined : arrivedAtMs - startedAtMs
+}

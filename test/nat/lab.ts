@@ -50,7 +50,7 @@ const PACKAGES = {
   iptables: 'iptables',
   turnserver: 'coturn',
   openssl: 'openssl',
-  python3: 'python3',
+  cc: 'gcc libc6-dev',
 }
 
 /**
