@@ -47,14 +47,34 @@ interface PageInternals {
   }
 }
 
+function sessionOf(page: Page): Pick<CDPSession, 'send'> {
+  return (page as unknown as PageInternals)._connection.toImpl(page).delegate._mainFrameSession
+    ._client
+}
+
 /**
  * Playwright has Chromium send it a copy of every WebSocket frame and request body, which takes
  * several times as long as the transfer itself. It has no option against that, and only the session
  * that asked for the copies can end them. Afterwards, the page emits no network events.
  */
 export async function stopObservingNetwork(page: Page): Promise<void> {
-  const { delegate } = (page as unknown as PageInternals)._connection.toImpl(page)
-  await delegate._mainFrameSession._client.send('Network.disable')
+  await sessionOf(page).send('Network.disable')
+}
+
+/**
+ * Makes the page's requests fail until the result is disposed. Chromium blocks only requests that
+ * are observed, so the page is observed meanwhile, which costs little without any traffic.
+ */
+export async function goOffline(page: Page): Promise<AsyncDisposable> {
+  await sessionOf(page).send('Network.enable')
+  await page.context().setOffline(true)
+
+  return {
+    async [Symbol.asyncDispose]() {
+      await page.context().setOffline(false)
+      await stopObservingNetwork(page)
+    },
+  }
 }
 
 /**

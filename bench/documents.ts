@@ -111,8 +111,7 @@ function countSocketBytes(): void {
     constructor(...args: ConstructorParameters<typeof WebSocket>) {
       super(...args)
       this.addEventListener('message', ({ data }) => {
-        // All three libraries receive binary messages as ArrayBuffers.
-        socketBytes += typeof data === 'string' ? data.length : data.byteLength
+        socketBytes += data.byteLength ?? new Blob([data]).size
       })
     }
   }

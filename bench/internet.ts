@@ -9,6 +9,7 @@ import type { LaunchOptions, Page } from 'playwright-core'
 import { launcherIn, missing, natlab, SERVER, STUN_SERVERS, within } from '../test/nat/lab.ts'
 import { blockWebrtc } from '../test/support/browser.ts'
 import { cached, progress } from './benchmark.ts'
+import { goOffline } from './browser.ts'
 import { cleanUpAfter } from './clean-up.ts'
 import { type Conditions, Network } from './network.ts'
 
@@ -114,14 +115,11 @@ async function emulate(
     },
     blockUdp: () => cut('udp'),
     async disconnect(guest) {
-      await guest.context().setOffline(true)
-      const outage = await cut()
-      return {
-        async [Symbol.asyncDispose]() {
-          await outage[Symbol.asyncDispose]()
-          await guest.context().setOffline(false)
-        },
-      }
+      await using outage = new AsyncDisposableStack()
+      outage.use(await goOffline(guest))
+      outage.use(await cut())
+
+      return outage.move()
     },
   }
 }
@@ -178,9 +176,6 @@ function onLoopback(stack: AsyncDisposableStack, conditions: Record<Device, Cond
       }
     },
     blockUdp: (guest) => guest.addInitScript(blockWebrtc).then(() => new AsyncDisposableStack()),
-    async disconnect(guest) {
-      await guest.context().setOffline(true)
-      return { [Symbol.asyncDispose]: () => guest.context().setOffline(false) }
-    },
+    disconnect: goOffline,
   }
 }
