@@ -7,24 +7,25 @@
 //
 // Invariants
 // 1. There are at most three, and they are opened only while large data takes the direct path.
-// 2. A connection that has delivered nothing in either direction for `IDLE_MS` is closed.
+// 2. A connection that has delivered nothing in either direction for `EXTRA_IDLE_MS` is closed.
 // 3. Attempts that fail, and trials that show no gain, are repeated only after a long wait.
 
 import { backoffMs } from '../base/backoff.ts'
 import { MIB, NEVER } from '../base/units.ts'
-import { MAIN_CONNECTION } from '../link/limits.ts'
 import type { ConnectionEvent, StreamsEffect } from './host-interface.ts'
-import { EXTRA_CONNECTIONS, EXTRA_IDLE_MS as IDLE_MS } from './limits.ts'
-import type { Pacer } from './pacer.ts'
+import { EXTRA_CONNECTIONS, EXTRA_IDLE_MS } from './limits.ts'
+import { type Pacer, SAFE_WINDOW_BYTES } from './pacer.ts'
 
 /** Less than this is over before another connection has opened and gathered speed. */
 const LARGE_BYTES = MIB
 /** Below this round trip, one connection is usually fast enough, so we measure it first. */
 const LONG_PATH_MS = 20
 
-/** For how much time with data in flight we measure one connection, and several. */
-const ALONE_SAMPLE_MS = 1_000
-const SPREAD_SAMPLE_MS = 2_000
+/** We measure one connection for this much time with data in flight, and this many round trips. */
+const SAMPLE_MS = 600
+const SAMPLE_ROUND_TRIPS = 8
+/** Several are measured this many times as long, because they first have to gather speed. */
+const SPREAD_SAMPLE_FACTOR = 5
 /** Extra connections are worth their cost if they raise the rate by this factor. */
 const GAIN_MIN = 1.25
 
@@ -56,7 +57,7 @@ export class ExtraConnections {
   #limitedBytes = 0
 
   /** The latest rates, in bytes per millisecond. */
-  #aloneRate: number | undefined
+  #aloneRate = 0
   #spreadRate = 0
 
   #vainTrials = 0
@@ -84,8 +85,10 @@ export class ExtraConnections {
       return
     }
 
+    // This is the best that one connection can be relied on to do. If several do not beat that, we
+    // go back to one, and so measure what it really does.
     if (this.#extras.size === 0) {
-      this.#aloneRate = undefined
+      this.#aloneRate = SAFE_WINDOW_BYTES / pacer.shortestRoundTripMs
     }
 
     this.#spread(nowMs)
@@ -102,7 +105,8 @@ export class ExtraConnections {
     sample.ms += ms
     sample.limitedBytes += wasFull ? bytes : 0
 
-    if (sample.ms >= (this.#isSpreading ? SPREAD_SAMPLE_MS : ALONE_SAMPLE_MS)) {
+    const aloneMs = Math.max(SAMPLE_MS, SAMPLE_ROUND_TRIPS * pacer.shortestRoundTripMs)
+    if (sample.ms >= aloneMs * (this.#isSpreading ? SPREAD_SAMPLE_FACTOR : 1)) {
       this.#isSpreading ? this.#judgeSpread(sample, nowMs) : this.#judgeAlone(sample, nowMs)
       this.#sample = new Sample()
     }
@@ -115,8 +119,9 @@ export class ExtraConnections {
     const isLimitedByPath = limitedBytes >= bytes / 2
     this.#limitedBytes = isLimitedByPath ? this.#limitedBytes + bytes : 0
 
+    const isLarge = this.#limitedBytes >= LARGE_BYTES || (isLimitedByPath && this.#extras.size > 0)
     const wereFaster = this.#spreadRate >= GAIN_MIN * this.#aloneRate
-    if (this.#limitedBytes >= LARGE_BYTES && (wereFaster || nowMs >= this.#trialAtMs)) {
+    if (isLarge && (wereFaster || nowMs >= this.#trialAtMs)) {
       this.#spread(nowMs)
     }
   }
@@ -129,7 +134,7 @@ export class ExtraConnections {
 
     this.#spreadRate = bytes / ms
 
-    if (this.#spreadRate >= GAIN_MIN * (this.#aloneRate ?? 0)) {
+    if (this.#spreadRate >= GAIN_MIN * this.#aloneRate) {
       this.#vainTrials = 0
       this.#trialAtMs = 0
       this.#spread(nowMs)
@@ -162,10 +167,7 @@ export class ExtraConnections {
     const extra = this.#extras.get(connection)
 
     if (event === 'opened') {
-      // A connection that is gathering speed has no meaningful average, so we take its best rate.
-      // If that is too high, the trial fails, and the next sample corrects it.
-      this.#aloneRate ??= pacer.rateOf(MAIN_CONNECTION)
-      this.#extras.set(connection, { state: 'open', closeAtMs: nowMs + IDLE_MS })
+      this.#extras.set(connection, { state: 'open', closeAtMs: nowMs + EXTRA_IDLE_MS })
       this.#sample = new Sample()
       return pacer.forget(connection)
     }
@@ -181,7 +183,7 @@ export class ExtraConnections {
     } else if (event === 'failed') {
       extra.state = 'retired'
     } else {
-      extra.closeAtMs = nowMs + IDLE_MS
+      extra.closeAtMs = nowMs + EXTRA_IDLE_MS
     }
   }
 

@@ -10,7 +10,7 @@
 // shortest round trip, because a later one would mistake the queue of the others for distance.
 
 import type { PathName } from '../base/traffic.ts'
-import { NEVER } from '../base/units.ts'
+import { KIB, NEVER } from '../base/units.ts'
 import { MAIN_CONNECTION } from '../link/limits.ts'
 import { SHORT_MESSAGE_BYTES, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 
@@ -25,13 +25,24 @@ const MEMORY_MS = 1_000
 /** One message can be on its way while we wait for the acknowledgement of another. */
 const WINDOW_MESSAGES_MIN = 2
 /** Beside other connections, messages are kept so short that this many fit into a window. */
-const SHARED_WINDOW_MESSAGES = 3
+const SHARED_WINDOW_MESSAGES = 4
+
+/**
+ * Chromium's socket holds about this much, so a smaller window cannot overflow it while the receiver
+ * is busy. Beside other connections, a window goes beyond that only as long as nothing queues up.
+ */
+export const SAFE_WINDOW_BYTES = 128 * KIB
+/** A message has met a queue if its round trip is this many times the shortest one. */
+const QUEUED_ROUND_TRIP = 1.25
+/** The part of itself by which that ceiling rises or falls in a round trip. */
+const CEILING_STEP = 1 / 8
 
 /** What one connection has carried. */
 class Meter {
   sentBytes = 0
   deliveredBytes = 0
   highestRate: { readonly bytesPerMs: number; readonly atMs: number } | undefined
+  ceilingBytes = SAFE_WINDOW_BYTES
 }
 
 /** When a message was sent, and how many bytes its connection had delivered until then. */
@@ -60,24 +71,22 @@ export class Pacer {
   /** Messages that were sent earlier than this say nothing about the current path. */
   #pathSinceMs = -NEVER
 
-  /** The highest recent rate of a connection, in bytes per millisecond. */
-  rateOf(connection: number): number {
-    return this.#meters.get(connection)?.highestRate?.bytesPerMs ?? 0
-  }
-
   /** Prefers the main connection, so that the extra ones fall idle when it can do the work. */
   findVacancy(extraConnections: readonly number[]): Vacancy | undefined {
     for (const connection of [MAIN_CONNECTION, ...extraConnections]) {
-      const { sentBytes = 0, deliveredBytes = 0 } = this.#meters.get(connection) ?? {}
-      const pacedBytes = this.#pacedBytesOf(connection)
+      const meter = this.#ensureMeter(connection)
+      let pacedBytes = this.#pacedBytesOf(meter)
+      let messageBytesMax = STREAMS_MESSAGE_BYTES_MAX
 
       // Four windows of two full messages would overflow the queue of a slow uplink.
-      const shareBytes = Math.max(SHORT_MESSAGE_BYTES, pacedBytes / SHARED_WINDOW_MESSAGES)
-      const wantedBytes = extraConnections.length > 0 ? Math.floor(shareBytes) : NEVER
-      const messageBytesMax = Math.min(STREAMS_MESSAGE_BYTES_MAX, wantedBytes)
+      if (extraConnections.length > 0) {
+        pacedBytes = Math.min(pacedBytes, meter.ceilingBytes)
+        const shareBytes = Math.floor(pacedBytes / SHARED_WINDOW_MESSAGES)
+        messageBytesMax = Math.min(messageBytesMax, Math.max(SHORT_MESSAGE_BYTES, shareBytes))
+      }
 
       const windowBytes = Math.max(WINDOW_MESSAGES_MIN * messageBytesMax, pacedBytes)
-      const bytesInFlight = sentBytes - deliveredBytes
+      const bytesInFlight = meter.sentBytes - meter.deliveredBytes
       if (bytesInFlight < windowBytes) {
         return { connection, messageBytesMax, isHalfFull: bytesInFlight >= windowBytes / 2 }
       }
@@ -86,12 +95,17 @@ export class Pacer {
     return undefined
   }
 
-  #pacedBytesOf(connection: number): number {
-    const bytesPerMs = this.rateOf(connection)
+  #pacedBytesOf({ highestRate }: Meter): number {
     const roundTripMs = this.shortestRoundTripMs
     const queueMs = Math.max(QUEUE_MS, roundTripMs / 2)
 
-    return bytesPerMs === 0 ? 0 : bytesPerMs * (roundTripMs + queueMs)
+    return highestRate === undefined ? 0 : highestRate.bytesPerMs * (roundTripMs + queueMs)
+  }
+
+  #ensureMeter(connection: number): Meter {
+    const meter = this.#meters.get(connection) ?? new Meter()
+    this.#meters.set(connection, meter)
+    return meter
   }
 
   /** A new connection has taken this number. */
@@ -107,9 +121,7 @@ export class Pacer {
       this.shortestRoundTripMs = NEVER
     }
 
-    const meter = this.#meters.get(connection) ?? new Meter()
-    this.#meters.set(connection, meter)
-
+    const meter = this.#ensureMeter(connection)
     meter.sentBytes += bytes
     this.#bytesInFlight += bytes
     return { meter, bytes, atMs: nowMs, deliveredBytes: meter.deliveredBytes }
@@ -147,6 +159,11 @@ export class Pacer {
     if (isOutdated || bytesPerMs >= highest.bytesPerMs) {
       meter.highestRate = { bytesPerMs, atMs: nowMs }
     }
+
+    const hasQueued = roundTripMs > QUEUED_ROUND_TRIP * this.shortestRoundTripMs
+    const movedBytes = meter.ceilingBytes + (hasQueued ? -bytes : bytes) * CEILING_STEP
+    const usedBytes = Math.min(movedBytes, this.#pacedBytesOf(meter))
+    meter.ceilingBytes = Math.max(SAFE_WINDOW_BYTES, usedBytes)
   }
 
   #forgetRates(): void {
