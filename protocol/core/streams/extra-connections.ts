@@ -94,7 +94,7 @@ export class ExtraConnections {
     this.#spread(nowMs)
   }
 
-  /** These bytes have arrived in order, `ms` of sending after those before them. */
+  /** These bytes have arrived, `ms` of sending after those before them. */
   onDelivered(bytes: number, ms: number, wasFull: boolean, pacer: Pacer, nowMs: number): void {
     if (pacer.path !== 'direct') {
       return this.#setSpreading(false)

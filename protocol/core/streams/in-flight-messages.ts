@@ -42,7 +42,7 @@ export class InFlightMessages {
   #unacknowledgedBytes = 0
   /** How many of the messages have not arrived. */
   #travellingCount = 0
-  /** Since when we have been waiting for the next acknowledgement. */
+  /** Since when we have been waiting for the next arrival. */
   #waitingSinceMs = 0
 
   constructor(emit: (effect: StreamsEffect) => void) {
@@ -102,7 +102,7 @@ export class InFlightMessages {
    * Records a message, and returns the send id with which the link will report its acknowledgement.
    */
   add(bytes: Uint8Array, connection: number, streams: readonly Stream[], nowMs: number): number {
-    if (this.isEmpty) {
+    if (this.#travellingCount === 0) {
       this.#waitingSinceMs = nowMs
     }
 
@@ -137,9 +137,14 @@ export class InFlightMessages {
       return
     }
 
+    const wasFull = this.vacancy === undefined
     this.#pacer.onDelivered(message.departure, via, nowMs)
     this.#travellingCount--
     message.departure = undefined
+
+    const waitedMs = nowMs - this.#waitingSinceMs
+    this.#waitingSinceMs = nowMs
+    this.#extras.onDelivered(message.bytes.length, waitedMs, wasFull, this.#pacer, nowMs)
 
     if (via === 'direct' && !message.wasRepeated) {
       this.onConnection(message.connection, 'used', nowMs)
@@ -152,16 +157,10 @@ export class InFlightMessages {
       return
     }
 
-    const { length } = message.bytes
-    const wasFull = this.vacancy === undefined
-
     this.onArrived(sendId, via, nowMs)
     this.#bySendId.delete(sendId)
-    this.#unacknowledgedBytes -= length
+    this.#unacknowledgedBytes -= message.bytes.length
     this.#anyAcknowledgedAtMs = nowMs
-
-    this.#extras.onDelivered(length, nowMs - this.#waitingSinceMs, wasFull, this.#pacer, nowMs)
-    this.#waitingSinceMs = nowMs
 
     for (const progress of message.senders) {
       progress.inFlightCount--
