@@ -206,7 +206,8 @@ export class IncomingLane {
       return
     }
 
-    const whole = concat(this.#pieces)
+    // Streams copy their data out of a message at once, so theirs may be a view of its packet.
+    const whole = this.#lane === 'streams' && place === 'only' ? data : concat(this.#pieces)
     this.#pieces = undefined
     this.#unreadBytes += whole.length + LINK_OVERHEAD_BYTES
     this.#unaccepted.set(number, 'undecided')

@@ -19,7 +19,9 @@ import { type Pacer, SAFE_WINDOW_BYTES } from './pacer.ts'
 /** Less than this is over before another connection has opened and gathered speed. */
 const LARGE_BYTES = MIB
 /** Below this round trip, one connection is usually fast enough, so we measure it first. */
-const LONG_PATH_MS = 20
+const LONG_PATH_MS = 30
+/** A short path that delivers this much loses few packets, and a trial would only cost CPU time. */
+const FAST_BYTES_PER_MS = 3_000
 
 /** We measure one connection for this much time with data in flight, and this many round trips. */
 const SAMPLE_MS = 600
@@ -106,13 +108,20 @@ export class ExtraConnections {
     sample.limitedBytes += wasFull ? bytes : 0
 
     const aloneMs = Math.max(SAMPLE_MS, SAMPLE_ROUND_TRIPS * pacer.shortestRoundTripMs)
-    if (sample.ms >= aloneMs * (this.#isSpreading ? SPREAD_SAMPLE_FACTOR : 1)) {
-      this.#isSpreading ? this.#judgeSpread(sample, nowMs) : this.#judgeAlone(sample, nowMs)
-      this.#sample = new Sample()
+    if (sample.ms < aloneMs * (this.#isSpreading ? SPREAD_SAMPLE_FACTOR : 1)) {
+      return
+    }
+
+    this.#sample = new Sample()
+
+    if (this.#isSpreading) {
+      this.#judgeSpread(sample, nowMs)
+    } else {
+      this.#judgeAlone(sample, pacer, nowMs)
     }
   }
 
-  #judgeAlone({ bytes, ms, limitedBytes }: Sample, nowMs: number): void {
+  #judgeAlone({ bytes, ms, limitedBytes }: Sample, pacer: Pacer, nowMs: number): void {
     this.#aloneRate = bytes / ms
 
     // Otherwise the writer, the reader or a bandwidth limit sets the pace.
@@ -121,7 +130,10 @@ export class ExtraConnections {
 
     const isLarge = this.#limitedBytes >= LARGE_BYTES || (isLimitedByPath && this.#extras.size > 0)
     const wereFaster = this.#spreadRate >= GAIN_MIN * this.#aloneRate
-    if (isLarge && (wereFaster || nowMs >= this.#trialAtMs)) {
+    const isFastEnough =
+      pacer.shortestRoundTripMs < LONG_PATH_MS && this.#aloneRate >= FAST_BYTES_PER_MS
+
+    if (isLarge && !isFastEnough && (wereFaster || nowMs >= this.#trialAtMs)) {
       this.#spread(nowMs)
     }
   }
