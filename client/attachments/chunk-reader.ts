@@ -2,19 +2,26 @@
 //
 // The chunks form a hash chain. The attachment's *reference* (the object that its upload returned)
 // has the hash of the first chunk, and each chunk contains the hash of the next.
+//
+// While the caller works on one chunk, the following ones are already being downloaded. That begins
+// only once the edge has sent a chunk, so a missing file costs one request, and a cached one none.
 
 import { ChunkCipher } from '../../protocol/attachments/crypto/chunks.ts'
 import { chunkCount, sealedLength } from '../../protocol/attachments/layout.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import type { ParsedReference } from '../../protocol/attachments/reference.ts'
+import { WINDOW_CHUNKS_MAX } from '../../protocol/attachments/window.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { orAborted } from '../../protocol/core/base/promises.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
-import { request } from './requests.ts'
+import { type AttachmentRequest, getWindow, request, requestAhead } from './requests.ts'
 import { isDetachedHere, readQueuedChunk } from './upload-queue.ts'
 
 export interface ChunkReaderOptions {
-  readonly onProgress: ((fraction: number) => void) | undefined
+  /** Cancels the downloads that run ahead of the caller. */
+  readonly signal: AbortSignal
+  readonly onProgress?: ((fraction: number) => void) | undefined
   /** Whether chunks are looked up in this device's cache, and added to it. */
   readonly usesCache: boolean
 }
@@ -27,6 +34,10 @@ export class ChunkReader {
   /** The index of the next chunk, and the hash that it must have. */
   #nextIndex = 0
   #nextHash: Uint8Array
+  /** The downloads of the chunks from `#nextIndex` on. One that has failed yields undefined. */
+  readonly #ahead: Promise<Uint8Array | undefined>[] = []
+  readonly #failed = new AbortController()
+  readonly #aheadSignal: AbortSignal
 
   static async open(host: FeatureHost, reference: ParsedReference, options: ChunkReaderOptions) {
     const cipher = await ChunkCipher.create(host.suite, reference.key, reference.size)
@@ -44,6 +55,7 @@ export class ChunkReader {
     this.#cipher = cipher
     this.#options = options
     this.#nextHash = reference.hash
+    this.#aheadSignal = AbortSignal.any([options.signal, this.#failed.signal])
   }
 
   get isDone(): boolean {
@@ -52,12 +64,28 @@ export class ChunkReader {
 
   /** Resolves to the next chunk, both decrypted (`bytes`) and as it is stored (`sealed`). */
   async readNext(signal: AbortSignal): Promise<{ bytes: Uint8Array; sealed: Uint8Array }> {
+    try {
+      return await this.#readNext(signal)
+    } catch (error) {
+      this.#failed.abort()
+      throw error
+    }
+  }
+
+  async #readNext(signal: AbortSignal) {
     const { usesCache, onProgress } = this.#options
     const { size } = this.#reference
     const index = this.#nextIndex
 
-    const cached = usesCache ? await this.#readFromCache() : undefined
-    const sealed = cached ?? (await this.#readFromUploadQueue()) ?? (await this.#download(signal))
+    const downloading = this.#ahead.shift()
+    const early = downloading && (await orAborted(downloading, signal))
+    const cached = early === undefined && usesCache ? await this.#readFromCache() : undefined
+    const local = early === undefined ? (cached ?? (await this.#readFromUploadQueue())) : undefined
+    const sealed = early ?? local ?? (await this.#download(signal))
+
+    if (local === undefined) {
+      this.#downloadAhead(index + 1)
+    }
 
     // The device's storage is authenticated, so a local copy cannot be corrupt. If it does not
     // match the reference, the edge's copy would not match either.
@@ -87,9 +115,25 @@ export class ChunkReader {
       })
     }
 
+    const { body } = await request(this.#host, this.#chunkRequest(this.#nextIndex, signal))
+    return body
+  }
+
+  /** Tops up `#ahead`, whose first download is that of `firstIndex`. */
+  #downloadAhead(firstIndex: number): void {
+    const window = getWindow(this.#host, 'GET')
+    const wantedCount = Math.min(WINDOW_CHUNKS_MAX, chunkCount(this.#reference.size) - firstIndex)
+
+    while (this.#ahead.length < wantedCount && window.hasRoom) {
+      const details = this.#chunkRequest(firstIndex + this.#ahead.length, this.#aheadSignal)
+      this.#ahead.push(requestAhead(this.#host, details))
+    }
+  }
+
+  #chunkRequest(index: number, signal: AbortSignal): AttachmentRequest {
     const address = this.#reference
-    const chunk = { index: this.#nextIndex, length: sealedLength(address.size, this.#nextIndex) }
-    return request(this.#host, { method: 'GET', address, chunk, signal })
+    const chunk = { index, length: sealedLength(address.size, index) }
+    return { method: 'GET', address, chunk, signal }
   }
 
   // Storage that fails must not fail the download. So the methods below only report an error, and

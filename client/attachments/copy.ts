@@ -9,8 +9,8 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { AttachmentTransferOptions } from './api.ts'
 import { ChunkReader } from './chunk-reader.ts'
-import { type OwningDocument, sendChange, toAddress } from './owning-document.ts'
-import { budgetCheck, chunkUpload, uploadedFraction } from './requests.ts'
+import { checkBudget, uploadChunks } from './chunk-upload.ts'
+import { type OwningDocument, toAddress } from './owning-document.ts'
 import type { ReferenceAddress } from './sealing.ts'
 
 interface CopyOptions extends AttachmentTransferOptions {
@@ -19,7 +19,7 @@ interface CopyOptions extends AttachmentTransferOptions {
 
 /**
  * Stores the same encrypted chunks under an address in the document, and resolves to that address.
- * The upload starts with the chunk that is downloaded last, so all chunks are held in memory.
+ * All chunks are held in memory, so that nothing is uploaded unless the whole file is intact.
  */
 export async function copyIntoDocument(
   host: FeatureHost,
@@ -36,20 +36,22 @@ export async function copyIntoDocument(
 
   // We ask first, so that we do not download a file that the edge then refuses to store.
   const address = toAddress(await deriveCopyId(host, source), document)
-  const target = { address, size, signal }
-  await sendChange(host, budgetCheck(target), document)
+  const onChunkStored = (fraction: number) => onProgress?.(fraction)
+  const upload = { address, size, document, signal, onChunkStored }
+  await checkBudget(host, upload)
 
-  const reader = await ChunkReader.open(host, source, { onProgress: undefined, usesCache: false })
+  const reader = await ChunkReader.open(host, source, { signal, usesCache: false })
   const chunks: Uint8Array[] = []
   while (!reader.isDone) {
     const { sealed } = await reader.readNext(signal)
     chunks.push(sealed)
   }
 
-  for (const [index, sealed] of [...chunks.entries()].reverse()) {
-    await sendChange(host, chunkUpload(target, index, sealed), document)
-    onProgress?.(uploadedFraction(size, index))
-  }
+  await uploadChunks(host, upload, async (send) => {
+    for (const [index, sealed] of [...chunks.entries()].reverse()) {
+      await send(index, sealed)
+    }
+  })
 
   return address
 }

@@ -8,6 +8,7 @@
 //
 // Each encrypted chunk contains the hash of the next one. A file is therefore encrypted and
 // uploaded from its last chunk to its first, but downloaded and verified from first to last.
+// Several chunks are in flight at once, as many as the link allows (chunk-window.ts).
 //
 // Transfers run inside `withinLimits`, which applies the caller's `timeoutMs` and `signal`.
 
@@ -38,10 +39,10 @@ import type {
 import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
+import { uploadChunks } from './chunk-upload.ts'
 import { copyIntoDocument } from './copy.ts'
 import { retryWhileMissing } from './missing-files.ts'
 import { belongsTo, type OwningDocument, sendChange, toAddress } from './owning-document.ts'
-import { chunkUpload, uploadedFraction } from './requests.ts'
 import { FileSealer, newAttachmentId } from './sealing.ts'
 
 export type {
@@ -123,20 +124,18 @@ interface SealAndUploadOptions extends AttachmentUploadOptions {
   readonly signal: AbortSignal
 }
 
-/** Holds only one chunk of the file in memory at a time. */
+/** Holds only the chunks in flight in memory, and the one that is next. */
 function sealAndUpload(
   host: FeatureHost,
   sealer: FileSealer,
   { ttlMs, canQueue = false, signal, onProgress }: SealAndUploadOptions,
   document?: OwningDocument,
 ): Promise<Attachment> {
-  const { size } = sealer.file
-  const target = { address: sealer.address, size, ttlMs, canQueue, signal }
+  const { address, file } = sealer
+  const onChunkStored = (fraction: number) => onProgress?.(fraction)
+  const upload = { address, size: file.size, document, ttlMs, canQueue, signal, onChunkStored }
 
-  return sealer.seal(async (index, sealed) => {
-    await sendChange(host, chunkUpload(target, index, sealed), document)
-    onProgress?.(uploadedFraction(size, index))
-  })
+  return uploadChunks(host, upload, (send) => sealer.seal(send))
 }
 
 export async function download(
@@ -165,7 +164,7 @@ export async function download(
   return withinLimits(host, 'download', options, async (signal) => {
     const fitsCache = reference.size <= CACHED_FILE_BYTES_MAX
     const usesCache = options.cache === true && host.self.isPersistent && fitsCache
-    const reader = await ChunkReader.open(host, reference, { onProgress, usesCache })
+    const reader = await ChunkReader.open(host, reference, { signal, onProgress, usesCache })
 
     const parts: Blob[] = []
     while (!reader.isDone) {
@@ -201,18 +200,17 @@ export async function stream(
   await whenReady(waypost, 'stream', options)
 
   const host = getFeatureHost(waypost, 'attachments')
+  const cancelled = new AbortController()
+  const signal = AbortSignal.any([cancelled.signal, ...(options.signal ? [options.signal] : [])])
   const reader = await ChunkReader.open(host, checkedReference(attachment), {
+    signal,
     onProgress: options.onProgress,
     usesCache: false,
   })
 
-  const cancelled = new AbortController()
-  const signals = options.signal ? [cancelled.signal, options.signal] : [cancelled.signal]
-  const chunkOptions = { ...options, signal: AbortSignal.any(signals) }
-
   return new ReadableStream({
     async pull(controller) {
-      const { bytes } = await withinLimits(host, 'stream', chunkOptions, (chunkSignal) =>
+      const { bytes } = await withinLimits(host, 'stream', { ...options, signal }, (chunkSignal) =>
         reader.readNext(chunkSignal),
       )
       controller.enqueue(bytes)

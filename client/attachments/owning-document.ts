@@ -34,16 +34,22 @@ export function belongsTo(
 
 /**
  * Sends a request that uploads, deletes or restores an attachment. If it belongs to a document, the
- * request must carry the access key of a member who may write to that document.
+ * request must carry the access key of a member who may write to that document. It resolves to the
+ * status of the answer.
  */
 export async function sendChange(
   host: FeatureHost,
   details: AttachmentRequest,
   document?: OwningDocument,
-) {
+): Promise<number | undefined> {
   if (document === undefined) {
-    await request(host, details)
-  } else {
-    await document.asWriter(details.signal, (accessKey) => request(host, { ...details, accessKey }))
+    return (await request(host, details)).status
   }
+
+  let status: number | undefined
+  await document.asWriter(details.signal, async (accessKey) => {
+    status = (await request(host, { ...details, accessKey })).status
+  })
+
+  return status
 }

@@ -1,7 +1,7 @@
 // Sends the HTTP requests for attachments to the edge, and retries them during an outage. Each
 // request carries one chunk, so an interrupted transfer resumes at the chunk that failed.
 
-import { CHUNK_OVERHEAD_BYTES, chunkCount } from '../../protocol/attachments/layout.ts'
+import { CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/layout.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { ACCESS_KEY_HEADER } from '../../protocol/attachments/service.ts'
@@ -10,7 +10,7 @@ import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
-import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
@@ -22,6 +22,7 @@ import {
   responseError,
 } from '../core/index.ts'
 import { getEdges, parseEdgeError, setProgressDeadline } from '../core/internals.ts'
+import { ChunkWindow } from './chunk-window.ts'
 
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 10_000
@@ -31,7 +32,7 @@ const RETRY_MAX_MS = 10_000
  */
 const ERROR_ANSWERS_MAX = 8
 /**
- * Chunks up to this size, such as thumbnails, skip the queues below. Their transfer time is
+ * Chunks up to this size, such as thumbnails, skip the windows below. Their transfer time is
  * mostly latency, so they take little bandwidth from the others.
  */
 const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
@@ -46,17 +47,21 @@ const BYTES_PER_SECOND_MIN = 2 * KIB
 const slowestTransferMs = (bytes: number) => (1_000 * bytes) / BYTES_PER_SECOND_MIN
 
 /**
- * What all requests of one client share. The queues limit it to one large upload and one large
- * download at a time. On a slow connection, the requests for a whole gallery would otherwise share
- * the bandwidth until all of them time out.
+ * What all requests of one client share. Without the windows, the requests for a whole gallery
+ * would share a slow link until all of them time out.
  */
 const getTraffic = oncePer((_: FeatureHost) => ({
-  uploads: new SerialQueue(),
-  downloads: new SerialQueue(),
+  uploads: new ChunkWindow(),
+  downloads: new ChunkWindow(),
   lastSuccessAtMs: -Infinity,
   /** The size of the chunks that are being sent, or have begun to arrive. */
   bytesInTransit: 0,
 }))
+
+export function getWindow(host: FeatureHost, method: AttachmentRequest['method']): ChunkWindow {
+  const { uploads, downloads } = getTraffic(host)
+  return method === 'PUT' ? uploads : downloads
+}
 
 /**
  * When any attachment request of this client last succeeded. The default timeout counts from this
@@ -96,55 +101,6 @@ export interface AttachmentRequest {
   readonly signal: AbortSignal
 }
 
-/** The attachment that an upload creates. */
-interface UploadTarget {
-  readonly address: AttachmentAddress
-  readonly signal: AbortSignal
-  readonly size: number
-  readonly ttlMs?: number | undefined
-  /** True if the caller queues the file on this device when the edge is out of reach. */
-  readonly canQueue?: boolean
-}
-
-/** Returns the request that uploads one chunk. The edge expects the last chunk of a file first. */
-export function chunkUpload(
-  { address, size, ttlMs, canQueue, signal }: UploadTarget,
-  index: number,
-  sealed: Uint8Array,
-): AttachmentRequest {
-  const query: Record<string, string> = { size: `${size}` }
-  if (ttlMs !== undefined) {
-    query.ttlMs = `${Math.ceil(ttlMs)}`
-  }
-
-  // Only an upload's first request fails when we are offline. The later ones wait out an outage,
-  // so that the progress is not lost.
-  const isFirstRequest = index === chunkCount(size) - 1
-  const failsWhen = canQueue ? 'outage' : 'offline'
-  const chunk = { index, length: sealed.length }
-
-  return {
-    method: 'PUT',
-    address,
-    chunk,
-    query,
-    body: sealed,
-    failsWhen: isFirstRequest ? failsWhen : undefined,
-    signal,
-  }
-}
-
-/** Returns the progress of an upload that has sent the chunks from the last one down to `index`. */
-export function uploadedFraction(size: number, index: number): number {
-  return index === 0 ? 1 : (size - index * CHUNK_BYTES) / size
-}
-
-/** Returns a request that fails with `quota` if the upload would, and that stores nothing. */
-export function budgetCheck(target: UploadTarget): AttachmentRequest {
-  const upload = chunkUpload(target, 0, NO_BYTES)
-  return { ...upload, query: { ...upload.query, dryRun: '1' }, failsWhen: undefined }
-}
-
 interface Answer {
   readonly status: number
   readonly body: Uint8Array
@@ -153,18 +109,23 @@ interface Answer {
 /** `outage` means that the edge is out of reach, or that its answer has broken off. */
 type SendResult = Answer | 'outage'
 
+const isSuccess = (result: SendResult) => result !== 'outage' && result.status < 300
+
 /**
- * Sends a request, and resolves to the body of the response. While the edge is unreachable, it
- * keeps retrying until the request's signal aborts.
+ * Sends a request, and resolves to its successful answer. While the edge is unreachable, it keeps
+ * retrying until the request's signal aborts.
  */
-export async function request(host: FeatureHost, details: AttachmentRequest): Promise<Uint8Array> {
+export async function request(host: FeatureHost, details: AttachmentRequest): Promise<Answer> {
   let errorAnswerCount = 0
 
   for (let retry = 0; ; retry++) {
-    const answer = await sendQueued(host, details)
-    if (answer !== 'outage' && answer.status < 300) {
-      getTraffic(host).lastSuccessAtMs = nowMs()
-      return answer.body
+    const answer = await sendInTurn(host, details)
+    if (answer === 'displaced') {
+      continue
+    }
+
+    if (answer !== 'outage' && isSuccess(answer)) {
+      return answer
     }
 
     if (answer === 'outage') {
@@ -190,6 +151,18 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
   }
 }
 
+/**
+ * Makes a single attempt to download a chunk that is not needed yet. It resolves to undefined after
+ * any failure, which `request` will then retry or report if the chunk is still wanted.
+ */
+export async function requestAhead(
+  host: FeatureHost,
+  details: AttachmentRequest,
+): Promise<Uint8Array | undefined> {
+  const answer = await sendInTurn(host, details).catch(() => undefined)
+  return typeof answer === 'object' && isSuccess(answer) ? answer.body : undefined
+}
+
 function throwUnlessWaiting({ failsWhen }: AttachmentRequest): void {
   if (failsWhen === 'outage') {
     throw new WaypostError('edge-unreachable', 'the edge is out of reach')
@@ -203,14 +176,20 @@ function throwUnlessWaiting({ failsWhen }: AttachmentRequest): void {
   }
 }
 
-function sendQueued(host: FeatureHost, details: AttachmentRequest): Promise<SendResult> {
-  if ((details.chunk?.length ?? 0) <= SMALL_CHUNK_BYTES) {
+function sendInTurn(
+  host: FeatureHost,
+  details: AttachmentRequest,
+): Promise<SendResult | 'displaced'> {
+  const bytes = details.chunk?.length ?? 0
+  if (bytes <= SMALL_CHUNK_BYTES) {
     return send(host, details)
   }
 
-  const { uploads, downloads } = getTraffic(host)
-  const queue = details.method === 'PUT' ? uploads : downloads
-  return queue.run(() => send(host, details))
+  return getWindow(host, details.method).run(
+    { bytes, signal: details.signal },
+    (signal) => send(host, { ...details, signal }),
+    isSuccess,
+  )
 }
 
 async function send(host: FeatureHost, details: AttachmentRequest): Promise<SendResult> {
@@ -229,7 +208,12 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Send
       timeoutSignal: transfer.timeoutSignal,
     })
 
-    return await readAnswer(response, transfer)
+    const answer = await readAnswer(response, transfer)
+    if (isSuccess(answer)) {
+      getTraffic(host).lastSuccessAtMs = nowMs()
+    }
+
+    return answer
   } catch (error) {
     signal.throwIfAborted()
 
@@ -258,10 +242,11 @@ class Transfer {
     this.#traffic = getTraffic(host)
     this.#chunkBytes = chunk?.length ?? 0
 
-    // An upload shares the link with the chunks that are already in transit.
+    // An upload shares the link with the chunks that are already in transit. But the edge waits no
+    // longer for any body than a whole chunk may take.
     if (body !== undefined) {
       this.#markInTransit()
-      this.#silentSinceMs += slowestTransferMs(this.#traffic.bytesInTransit)
+      this.#silentSinceMs += slowestTransferMs(Math.min(this.#traffic.bytesInTransit, CHUNK_BYTES))
     }
 
     const deadline = { timeoutMs: SILENCE_MAX_MS, progressAtMs: () => this.#silentSinceMs }

@@ -20,8 +20,8 @@ import {
 import type { Attachment } from './api.ts'
 import { withinLimits } from './call-limits.ts'
 import { evictChunks } from './chunk-cache.ts'
-import { type OwningDocument, sendChange } from './owning-document.ts'
-import { chunkUpload } from './requests.ts'
+import { uploadChunks } from './chunk-upload.ts'
+import type { OwningDocument } from './owning-document.ts'
 import type { FileSealer } from './sealing.ts'
 
 export interface QueuedFile {
@@ -40,10 +40,10 @@ const queueFolder = (documentId: string) => `${QUEUED_FILES_FOLDER}${documentId}
 const chunkKey = (attachmentId: string, index: number) => `queued-chunks/${attachmentId}/${index}`
 
 /**
- * The index of the chunk at which each interrupted upload goes on, by attachment id. Without it, a
- * slow link that often breaks would send the same chunks for ever.
+ * The indexes of the chunks that the edge has of each interrupted upload, by attachment id. Without
+ * them, a slow link that often breaks would send the same chunks for ever.
  */
-const getResumePoints = oncePer((_: FeatureHost) => new Map<string, number>())
+const getStoredChunks = oncePer((_: FeatureHost) => new Map<string, Set<number>>())
 
 /** Resolves to undefined unless the attachment is waiting in a queue of this device. */
 export function readQueuedChunk(
@@ -105,36 +105,35 @@ export class UploadQueue {
   ): Promise<void> {
     const host = this.#host
     const { id, size } = attachment
-    const resumePoints = getResumePoints(host)
+    const storedChunks = getStoredChunks(host).get(id) ?? new Set()
+    getStoredChunks(host).set(id, storedChunks)
 
-    const sendChunks = async (limitedSignal: AbortSignal) => {
-      const target = { address: attachment, size, signal: limitedSignal }
+    const onChunkStored = (_fraction: number, index: number) => {
+      storedChunks.add(index)
+      onChunkSent()
+    }
 
-      // The edge expects the last chunk of a file first.
-      for (let index = resumePoints.get(id) ?? chunkCount(size) - 1; index >= 0; index--) {
-        resumePoints.set(id, index)
+    const sendChunks = (limitedSignal: AbortSignal) => {
+      const upload = { address: attachment, size, document, signal: limitedSignal, onChunkStored }
 
-        const sealed = await readQueuedChunk(host.storage, id, index)
-        if (sealed === undefined) {
-          throw new WaypostError('damaged', 'this device has lost a file before its upload', {
-            hint: 'Attach the file again.',
-          })
+      return uploadChunks(host, upload, async (send) => {
+        for (let index = chunkCount(size) - 1; index >= 0; index--) {
+          if (!storedChunks.has(index)) {
+            await send(index, await this.#readChunk(id, index))
+          }
         }
-
-        await sendChange(host, chunkUpload(target, index, sealed), document)
-        onChunkSent()
-      }
+      })
     }
 
     try {
       await withinLimits(host, 'upload', { signal }, sendChunks)
     } catch (error) {
       // The edge deletes an unfinished upload after a day, so we may have to start again.
-      const mustRestart = hasErrorCode(error, 'not-found') && resumePoints.delete(id)
-      if (!mustRestart) {
+      if (!hasErrorCode(error, 'not-found')) {
         throw error
       }
 
+      storedChunks.clear()
       await withinLimits(host, 'upload', { signal }, sendChunks)
     }
   }
@@ -172,8 +171,19 @@ export class UploadQueue {
     return this.#host.storage.commit(changes)
   }
 
+  async #readChunk(attachmentId: string, index: number): Promise<Uint8Array> {
+    const sealed = await readQueuedChunk(this.#host.storage, attachmentId, index)
+    if (sealed === undefined) {
+      throw new WaypostError('damaged', 'this device has lost a file before its upload', {
+        hint: 'Attach the file again.',
+      })
+    }
+
+    return sealed
+  }
+
   #prepareRemoval({ id, attachment }: QueuedFile): Map<string, Uint8Array | undefined> {
-    getResumePoints(this.#host).delete(attachment.id)
+    getStoredChunks(this.#host).delete(attachment.id)
 
     const deletions = new Map([[this.#folder + id, undefined]])
     for (let index = 0; index < chunkCount(attachment.size); index++) {

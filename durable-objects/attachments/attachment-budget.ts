@@ -8,12 +8,13 @@
 import {
   addStored,
   charge,
-  costFromChunk,
+  costOfChunks,
   getBudgetScale,
   NO_UPLOADS,
   type UploadTotals,
   uploadCost,
 } from '../../protocol/attachments/budget.ts'
+import { chunkIndexes } from '../../protocol/attachments/layout.ts'
 import {
   type AttachmentBudgetService,
   type AttachmentEntry,
@@ -54,7 +55,8 @@ interface ChargeRecord extends StoredPayer {
   /** The size of the whole file. */
   readonly size: number
   readonly uploadedAtMs: number
-  /** The total for the chunks that have arrived so far. */
+  /** The indexes of the chunks that have arrived so far, and their total. */
+  readonly indexes: readonly number[]
   readonly charged: Amount
 }
 
@@ -82,7 +84,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 
   chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult {
-    const plan = this.#planCharge(objectName, chunk)
+    const plan = this.#planCharge(objectName, chunk, [chunk.index])
     if (plan.kind === 'quota') {
       return plan
     }
@@ -100,8 +102,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 
   checkFile(objectName: string, file: FileCharge): ChargeResult {
-    // Chunk 0 arrives last, so its charge covers everything that is still unpaid.
-    const plan = this.#planCharge(objectName, { ...file, index: 0 })
+    const plan = this.#planCharge(objectName, file, chunkIndexes(file.fileBytes))
     return plan.kind === 'quota' ? plan : { kind: 'granted' }
   }
 
@@ -138,8 +139,8 @@ export class AttachmentBudget implements AttachmentBudgetService {
     )
   }
 
-  #planCharge(objectName: string, chunk: ChunkCharge): ChargePlan {
-    const { index, fileBytes, userId, payer } = chunk
+  #planCharge(objectName: string, file: FileCharge, newIndexes: number[]): ChargePlan {
+    const { fileBytes, userId, payer } = file
     const nowMs = Date.now()
     const newRecord = {
       ...toStoredPayer(payer),
@@ -147,13 +148,14 @@ export class AttachmentBudget implements AttachmentBudgetService {
       userId,
       size: fileBytes,
       uploadedAtMs: nowMs,
+      indexes: [],
       charged: NOTHING,
     }
     const record = this.#storage.kv.get<ChargeRecord>(CHARGES_PREFIX + objectName) ?? newRecord
 
-    // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
-    // not grown, this chunk is a repeat and has been charged already.
-    const totalWithChunk = costFromChunk(fileBytes, index)
+    // If the total does not grow, this chunk is a repeat and has been charged already.
+    const indexes = new Set([...record.indexes, ...newIndexes])
+    const totalWithChunk = costOfChunks(fileBytes, indexes)
     if (totalWithChunk.bytes <= record.charged.bytes) {
       return { kind: 'already-charged' }
     }
@@ -171,7 +173,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
       return { kind: 'quota', problem: result.problem }
     }
 
-    const chargedRecord = { ...record, charged: totalWithChunk }
+    const chargedRecord = { ...record, indexes: [...indexes], charged: totalWithChunk }
     return { kind: 'affordable', totals: result.totals, record: chargedRecord }
   }
 

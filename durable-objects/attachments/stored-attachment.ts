@@ -6,7 +6,7 @@
 // added to a shared document, that document calls `cancelExpiry`, and becomes
 // responsible for deleting the file.
 
-import { chunkCount } from '../../protocol/attachments/layout.ts'
+import { chunkIndexes } from '../../protocol/attachments/layout.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentBudgetService,
@@ -44,10 +44,17 @@ export class StoredAttachment implements AttachmentService {
   readonly #budget: Remote<AttachmentBudgetService>
   readonly #name: string
   /**
-   * Runs uploads and deletions one at a time. Each of them awaits the budget service, and another
-   * could otherwise start in the meantime.
+   * Runs the start of an upload and deletions one at a time. Each of them awaits the budget
+   * service, and another could otherwise start in the meantime.
    */
   readonly #changes = new SerialQueue()
+  /** The further chunks of an upload await the budget together, because it may be far away. */
+  readonly #arrivingChunks = new Set<Promise<PutResult>>()
+  /**
+   * The chunks that we know to be stored, which saves reading them. A count in the header would
+   * cost another written row for each chunk.
+   */
+  readonly #knownChunks = new Set<number>()
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
     this.#storage = ctx.storage
@@ -56,7 +63,13 @@ export class StoredAttachment implements AttachmentService {
   }
 
   put(upload: ChunkUpload): Promise<PutResult> {
-    return this.#changes.run(() => this.#put(upload))
+    if (this.#header?.state !== 'uploading') {
+      return this.#changes.run(() => this.#put(upload))
+    }
+
+    const arriving = this.#put(upload).finally(() => this.#arrivingChunks.delete(arriving))
+    this.#arrivingChunks.add(arriving)
+    return arriving
   }
 
   checkBudget(file: FileCharge): Promise<ChargeResult> {
@@ -129,23 +142,9 @@ export class StoredAttachment implements AttachmentService {
 
   async #put(upload: ChunkUpload): Promise<PutResult> {
     const { index, sealed, fileBytes: size, ttlMs, uploader, userId, payer } = upload
-    const storedHeader = this.#header
-    const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
-    const header: Header = storedHeader ?? { state: 'uploading', size, uploader, expiresAtMs }
-
-    const isSameUpload = header.uploader === uploader && header.size === size
-    if (!isSameUpload || header.state === 'deleting') {
-      return { kind: 'upload-lost' }
-    }
-
-    if (this.#hasChunk(index)) {
-      return { kind: 'stored' }
-    }
-
-    // Chunks must arrive in order, from the last to the first.
-    const isFirstToArrive = index === chunkCount(size) - 1
-    if (!isFirstToArrive && !this.#hasChunk(index + 1)) {
-      return { kind: 'upload-lost' }
+    const earlyResult = this.#findResultWithoutStoring(upload)
+    if (earlyResult !== undefined) {
+      return earlyResult
     }
 
     const chunk = { index, fileBytes: size, userId, payer }
@@ -154,20 +153,49 @@ export class StoredAttachment implements AttachmentService {
       return { kind: 'quota', problem: charge.problem }
     }
 
-    this.#storage.kv.put(chunkKey(index), sealed)
-
-    // Chunk 0 completes the file, whose lifetime begins now.
-    if (index === 0) {
-      this.#save({ ...header, state: 'complete', expiresAtMs: Date.now() + ttlMs })
-    } else if (storedHeader === undefined) {
-      this.#save(header)
+    // Meanwhile a deletion may have begun, or a repeat of this chunk may have been stored.
+    const lateResult = this.#findResultWithoutStoring(upload)
+    if (lateResult !== undefined) {
+      return lateResult
     }
 
-    return { kind: 'stored' }
+    this.#storage.kv.put(chunkKey(index), sealed)
+    this.#knownChunks.add(index)
+
+    // Clients send chunk 0 last, so this search usually ends at once.
+    const isFileComplete = chunkIndexes(size).every((each) => this.#hasChunk(each))
+    if (isFileComplete) {
+      this.#save({ state: 'complete', size, uploader, expiresAtMs: Date.now() + ttlMs })
+    } else if (this.#header === undefined) {
+      const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
+      this.#save({ state: 'uploading', size, uploader, expiresAtMs })
+    }
+
+    return { kind: 'stored', isFileComplete }
+  }
+
+  /** Returns the result for a chunk that is a repeat or does not belong here, and else undefined. */
+  #findResultWithoutStoring({ index, fileBytes, uploader }: ChunkUpload): PutResult | undefined {
+    const header = this.#header
+    if (header === undefined) {
+      return undefined
+    }
+
+    const isSameUpload = header.uploader === uploader && header.size === fileBytes
+    if (!isSameUpload || header.state === 'deleting') {
+      return { kind: 'upload-lost' }
+    }
+
+    const isFileComplete = header.state !== 'uploading'
+    return isFileComplete || this.#hasChunk(index) ? { kind: 'stored', isFileComplete } : undefined
   }
 
   #hasChunk(index: number): boolean {
-    return this.#storage.kv.get(chunkKey(index)) !== undefined
+    if (!this.#knownChunks.has(index) && this.#storage.kv.get(chunkKey(index)) !== undefined) {
+      this.#knownChunks.add(index)
+    }
+
+    return this.#knownChunks.has(index)
   }
 
   /** Stores the header, and sets the alarm to its expiry. */
@@ -190,6 +218,10 @@ export class StoredAttachment implements AttachmentService {
    */
   async #erase(header: Header): Promise<void> {
     this.#save({ ...header, state: 'deleting', expiresAtMs: Date.now() + DELETE_RETRY_MS })
+    this.#knownChunks.clear()
+
+    // A charge that reached the budget after the release would never be credited.
+    await Promise.allSettled(this.#arrivingChunks)
     await this.#budget.release(this.#name)
     await deleteEverything(this.#storage)
   }

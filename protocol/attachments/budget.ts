@@ -13,8 +13,7 @@ import type { Scales } from '../core/edge/budget/limits.ts'
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
-import { CHUNK_OVERHEAD_BYTES, chunkCount } from './layout.ts'
-import { CHUNK_BYTES } from './limits.ts'
+import { chunkIndexes, sealedLength } from './layout.ts'
 
 const MB = 1_000_000
 
@@ -95,17 +94,15 @@ const ROWS_PER_CHUNK = 4
 
 /** Returns the cost of a whole file. */
 export function uploadCost(fileBytes: number): Amount {
-  return costFromChunk(fileBytes, 0)
+  return costOfChunks(fileBytes, new Set(chunkIndexes(fileBytes)))
 }
 
-/**
- * Returns the cost of an attachment with only its chunks from this index to the end. A file is
- * uploaded last chunk first, so that is what the upload has cost when this chunk has arrived.
- */
-export function costFromChunk(fileBytes: number, chunkIndex: number): Amount {
-  const chunks = chunkCount(fileBytes) - chunkIndex
-  const bytes = fileBytes - chunkIndex * CHUNK_BYTES + chunks * CHUNK_OVERHEAD_BYTES
-  return plus(OBJECT_COST, { rows: ROWS_PER_CHUNK * chunks, bytes })
+/** Returns the cost of an attachment of which only the chunks with these indexes have arrived. */
+export function costOfChunks(fileBytes: number, indexes: ReadonlySet<number>): Amount {
+  return chunkIndexes(fileBytes)
+    .filter((index) => indexes.has(index))
+    .map((index) => ({ rows: ROWS_PER_CHUNK, bytes: sealedLength(fileBytes, index) }))
+    .reduce(plus, OBJECT_COST)
 }
 
 /**

@@ -11,6 +11,10 @@ export function chunkCount(size: number): number {
   return Math.max(1, Math.ceil(size / CHUNK_BYTES))
 }
 
+export function chunkIndexes(size: number): number[] {
+  return Array.from({ length: chunkCount(size) }, (_, index) => index)
+}
+
 export function sealedLength(size: number, index: number): number {
   return Math.min(CHUNK_BYTES, size - index * CHUNK_BYTES) + CHUNK_OVERHEAD_BYTES
 }

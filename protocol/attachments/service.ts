@@ -9,6 +9,9 @@ import type { AttachmentAddress } from './reference.ts'
 /** The header with which a member of a document shows its access key. */
 export const ACCESS_KEY_HEADER = 'Waypost-Key'
 
+/** The edge answers the upload of a chunk with this status if it then has the whole file. */
+export const FILE_COMPLETE_STATUS = 201
+
 /** What the budget needs to know about a file. */
 export interface FileCharge {
   readonly fileBytes: number
@@ -50,17 +53,14 @@ export interface AttachmentPage {
 }
 
 export type PutResult =
-  | { readonly kind: 'stored' }
-  /** The chunk does not continue an upload of this caller, perhaps because that has expired. */
+  | { readonly kind: 'stored'; readonly isFileComplete: boolean }
+  /** The id belongs to another upload, or this one is being deleted. */
   | { readonly kind: 'upload-lost' }
   | { readonly kind: 'quota'; readonly problem: string }
 
 /** The service `attachment`, of which there is one object for each file. */
 export interface AttachmentService {
-  /**
-   * Stores one chunk. Each chunk contains the hash of the next, so a file is encrypted from its
-   * end, and its chunks must arrive in descending order. Repeating a chunk changes nothing.
-   */
+  /** Stores one chunk. Chunks may arrive in any order, and repeating one changes nothing. */
   put(upload: ChunkUpload): Promise<PutResult>
   /** Says whether the budget covers the chunks that are not stored yet. It changes nothing. */
   checkBudget(file: FileCharge): Promise<ChargeResult>

@@ -23,6 +23,7 @@ import {
 } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentService,
+  FILE_COMPLETE_STATUS,
   type FileCharge,
   getAttachment,
   getAttachmentBudget,
@@ -60,8 +61,7 @@ const ANY_PEER: PeerRule = {}
 /** The parts that the routes of both kinds of attachment have in common. */
 export const ATTACHMENT_ROUTES = {
   put: {
-    // Each chunk contains the hash of the next, so a client encrypts a file from its end.
-    description: 'Chunks are uploaded from the last to the first, and may be repeated.',
+    description: 'Chunks may be uploaded in any order and at the same time, and may be repeated.',
     // An overloaded edge refuses low-priority requests first, so uploads make way for messages.
     priority: 'low',
     path: chunkPath,
@@ -74,7 +74,10 @@ export const ATTACHMENT_ROUTES = {
     },
     body: s.bytes('The encrypted chunk'),
     bytesMax: CHUNK_BYTES + CHUNK_OVERHEAD_BYTES,
-    responses: NO_CONTENT_RESPONSE,
+    responses: {
+      [FILE_COMPLETE_STATUS]: { description: 'The edge has the whole file' },
+      204: { description: 'Done, but the file is not complete yet' },
+    },
     errors: { 404: ['not-found'], 409: ['quota'] },
   },
   get: {
@@ -128,12 +131,12 @@ export const attachments: EdgeFeature = {
   },
 }
 
-/** Stores the chunk in the request's body. Resolves to a refusal, or to undefined on success. */
+/** Stores the chunk in the request's body. */
 export async function putChunk(
   c: EdgeContext,
   attachment: AttachmentObject,
   ttlMs: number,
-): Promise<Response | undefined> {
+): Promise<Response> {
   const index = Number(c.req.param('index'))
   const size = requestedSize(c)
   const encryptedChunk = c.get('bodyBytes')
@@ -151,7 +154,7 @@ export async function putChunk(
 
   switch (result.kind) {
     case 'stored':
-      return undefined
+      return c.body(null, result.isFileComplete ? FILE_COMPLETE_STATUS : 204)
     case 'upload-lost':
       return refuseLostUpload(c)
     case 'quota':
@@ -220,11 +223,9 @@ function uploaderName(c: EdgeContext): string {
   return userId === undefined ? `peer ${peerIdText(c.get('pass').subject)}` : `user ${userId}`
 }
 
-async function putExpiringChunk(c: EdgeContext): Promise<Response> {
+function putExpiringChunk(c: EdgeContext): Promise<Response> {
   const ttlMs = Number(c.req.query('ttlMs') ?? ATTACHMENT_TTL_DEFAULT_MS)
-  const refusal = await putChunk(c, expiringAttachment(c), ttlMs)
-
-  return refusal ?? c.body(null, 204)
+  return putChunk(c, expiringAttachment(c), ttlMs)
 }
 
 async function deleteExpiring(c: EdgeContext): Promise<Response> {

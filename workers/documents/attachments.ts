@@ -7,7 +7,7 @@
 // long as the document. A detached attachment is erased after a week, unless it is adopted again.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
-import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
+import { ACCESS_KEY_HEADER, FILE_COMPLETE_STATUS, getAttachment } from '../../protocol/attachments/service.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -106,19 +106,13 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
     return checkBudget(c, requestedAttachment(c))
   }
 
-  const chunkRefusal = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)
-  if (chunkRefusal !== undefined) {
-    return chunkRefusal
-  }
-
-  // A client uploads the chunks beginning with the last one, so chunk 0 completes the file.
-  const isComplete = Number(c.req.param('index')) === 0
-  if (!isComplete) {
-    return c.body(null, 204)
+  const response = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)
+  if (response.status !== FILE_COMPLETE_STATUS) {
+    return response
   }
 
   const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c))
-  return isAdopted ? c.body(null, 204) : refuseLostUpload(c)
+  return isAdopted ? response : refuseLostUpload(c)
 }
 
 async function downloadChunk(c: EdgeContext): Promise<Response> {

@@ -1,9 +1,9 @@
 // Encrypts the chunks of an attachment, and links them in a hash chain:
 //
-//   chunk i   AEAD(key, nonce: i, associated data: label ‖ file size, hash of chunk i + 1 ‖ bytes)
+//   chunk i   AES-256-GCM(key, nonce: i, associated data: label ‖ size, hash of chunk i + 1 ‖ bytes)
 //
 // The last chunk has zeros in place of a hash. The hash of the first chunk is in the file's
-// *reference*, which is the value that users share to give each other access to the file. The AEAD
+// *reference*, which is the value that users share to give each other access to the file. GCM
 // alone would let anyone who has the key write other content. With the chain, a reference stands
 // for exactly one file, and a reader can verify each chunk before it passes it on.
 //
@@ -36,8 +36,8 @@ export class ChunkCipher {
   readonly #size: number
   readonly #associatedData: Uint8Array
 
-  static async create(suite: Pick<Suite, 'aead' | 'hash'>, key: Uint8Array, size: number) {
-    return new ChunkCipher(suite.hash, await suite.aead.key(key), size)
+  static async create(suite: Pick<Suite, 'gcm' | 'hash'>, key: Uint8Array, size: number) {
+    return new ChunkCipher(suite.hash, await suite.gcm.key(key), size)
   }
 
   constructor(hash: Hash, key: AeadKey, size: number) {

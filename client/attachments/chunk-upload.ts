@@ -1,0 +1,119 @@
+// Uploads the encrypted chunks of one attachment, several at a time.
+
+import { CHUNK_OVERHEAD_BYTES, chunkCount } from '../../protocol/attachments/layout.ts'
+import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
+import { FILE_COMPLETE_STATUS } from '../../protocol/attachments/service.ts'
+import { WINDOW_CHUNKS_MAX } from '../../protocol/attachments/window.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { FeatureHost } from '../core/index.ts'
+import { type OwningDocument, sendChange } from './owning-document.ts'
+import { type AttachmentRequest, getWindow } from './requests.ts'
+
+export interface Upload {
+  readonly address: AttachmentAddress
+  readonly size: number
+  readonly document: OwningDocument | undefined
+  readonly signal: AbortSignal
+  readonly ttlMs?: number | undefined
+  /** True if the caller queues the file on this device when the edge is out of reach. */
+  readonly canQueue?: boolean
+  /** `fraction` is the part of the file that this call has uploaded so far. */
+  readonly onChunkStored: (fraction: number, index: number) => void
+}
+
+/** Resolves once the chunk is on its way, which is when the caller should prepare the next one. */
+type SendChunk = (index: number, sealed: Uint8Array) => Promise<void>
+
+/**
+ * Uploads the chunks that `produce` passes to `send`, and resolves to its result once the edge has
+ * the whole file. The first failure cancels all other requests.
+ */
+export async function uploadChunks<Result>(
+  host: FeatureHost,
+  upload: Upload,
+  produce: (send: SendChunk) => Promise<Result>,
+): Promise<Result> {
+  const stopped = new AbortController()
+  const signal = AbortSignal.any([upload.signal, stopped.signal])
+  const window = getWindow(host, 'PUT')
+
+  /** These promises never reject, because a failure aborts `signal` instead. */
+  const unfinished = new Set<Promise<void>>()
+  let storedBytes = 0
+  let isAccepted = false
+  let isComplete = false
+
+  async function store(index: number, sealed: Uint8Array): Promise<void> {
+    const request = chunkRequest({ ...upload, signal }, index, sealed)
+    const status = await sendChange(host, request, upload.document)
+    signal.throwIfAborted()
+
+    isAccepted = true
+    isComplete ||= status === FILE_COMPLETE_STATUS
+    storedBytes += sealed.length - CHUNK_OVERHEAD_BYTES
+    upload.onChunkStored(upload.size === 0 ? 1 : storedBytes / upload.size, index)
+  }
+
+  // The first chunk travels alone, so that a file which the edge refuses costs only one request.
+  const mayAddChunk = () =>
+    unfinished.size === 0 || (isAccepted && window.hasRoom && unfinished.size < WINDOW_CHUNKS_MAX)
+
+  const send: SendChunk = async (index, sealed) => {
+    while (!mayAddChunk()) {
+      await Promise.race(unfinished)
+    }
+    signal.throwIfAborted()
+
+    const storing = store(index, sealed)
+      .catch((error) => stopped.abort(error))
+      .finally(() => unfinished.delete(storing))
+    unfinished.add(storing)
+  }
+
+  try {
+    const result = await produce(send)
+    await Promise.all(unfinished)
+    signal.throwIfAborted()
+
+    if (!isComplete) {
+      throw new WaypostError('not-found', 'the edge no longer has the start of this upload', {
+        hint: 'Attach the file again, because an upload must finish within a day.',
+      })
+    }
+
+    return result
+  } finally {
+    stopped.abort()
+  }
+}
+
+/** Rejects with `quota` if the upload would, and stores nothing. */
+export async function checkBudget(host: FeatureHost, upload: Upload): Promise<void> {
+  const request = chunkRequest(upload, 0, NO_BYTES)
+  const dryRun = { ...request, query: { ...request.query, dryRun: '1' }, failsWhen: undefined }
+  await sendChange(host, dryRun, upload.document)
+}
+
+function chunkRequest(upload: Upload, index: number, sealed: Uint8Array): AttachmentRequest {
+  const { address, size, ttlMs, canQueue, signal } = upload
+  const query: Record<string, string> = { size: `${size}` }
+  if (ttlMs !== undefined) {
+    query.ttlMs = `${Math.ceil(ttlMs)}`
+  }
+
+  // Only an upload's first request, which has the file's last chunk, fails when we are offline. The
+  // later ones wait out an outage, so that the progress is not lost.
+  const isFirstRequest = index === chunkCount(size) - 1
+  const failsWhen = canQueue ? 'outage' : 'offline'
+
+  return {
+    method: 'PUT',
+    address,
+    chunk: { index, length: sealed.length },
+    query,
+    body: sealed,
+    failsWhen: isFirstRequest ? failsWhen : undefined,
+    signal,
+  }
+}
