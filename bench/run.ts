@@ -2,6 +2,7 @@
 // explains the options.
 
 import { parseArgs } from 'node:util'
+import { attachment } from './attachments.ts'
 import { type Benchmark, FULL, progress, QUICK, type Row } from './benchmark.ts'
 import { broadcastIdle, broadcastLoad } from './broadcast.ts'
 import { laptop, sameMachine, script, slowPhone } from './chat.ts'
@@ -41,6 +42,7 @@ const ALL: readonly Benchmark[] = [
   sameMachine,
   typing,
   distantFile,
+  attachment,
   streamRelay,
   streamDirect,
   mail,

@@ -1,5 +1,5 @@
 // Sets the stage for a comparison in browsers: the network, and for each library its page and its
-// own server. All servers are in the same place, and run with their default options.
+// own server. All servers are in the same place, and run with their default options, unless a benchmark has to lift a limit of our edge.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,7 +14,7 @@ import { deployedWorker, SETTINGS_FOR_PAGES } from './deployed-edge.ts'
 import { createFront } from './front.ts'
 import { type Device, type Internet, openInternet } from './internet.ts'
 import type { Conditions } from './network.ts'
-import { bundle, startWorkerd } from './server.ts'
+import { bundle, startWorkerd, type Worker } from './server.ts'
 import { buildPages } from './site.ts'
 
 export type Library =
@@ -38,6 +38,7 @@ export async function openStage<Name extends Library>(
   app: string,
   libraries: readonly Name[],
   guest: Conditions,
+  edgeSettings: Worker['settings'] = {},
 ): Promise<Stage<Name>> {
   installFolder('bench/competitors')
   await buildPages(libraries.map((library) => pageOf(app, library)))
@@ -46,7 +47,7 @@ export async function openStage<Name extends Library>(
 
   progress.show('starting the servers')
   const ports = await byName(libraries, (library) => {
-    return library === WAYPOST ? startEdge(stack, internet) : startCompetitor(stack, library)
+    return library === WAYPOST ? startEdge(stack, internet, edgeSettings) : startCompetitor(stack, library)
   })
   const addresses = await byName(libraries, async (library) => {
     return internet.expose(await createFront(stack, ports[library]))
@@ -81,14 +82,14 @@ export default {
   },
 }`
 
-async function startEdge(stack: AsyncDisposableStack, { stunUrls }: Internet): Promise<number> {
+async function startEdge(stack: AsyncDisposableStack, { stunUrls }: Internet, settings: Worker['settings']): Promise<number> {
   const worker = await deployedWorker()
   const ICE_SERVERS = JSON.stringify(stunUrls.length === 0 ? [] : [{ urls: stunUrls }])
   const edge = await startWorkerd({
     ...worker,
     script: BEHIND_TLS,
     modules: { ...worker.modules, 'edge.js': worker.script },
-    settings: { ...worker.settings, ...SETTINGS_FOR_PAGES, ICE_SERVERS },
+    settings: { ...worker.settings, ...SETTINGS_FOR_PAGES, ...settings, ICE_SERVERS },
   })
 
   return stack.use(edge).port

@@ -5,7 +5,10 @@ import { randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachments } from '../../client/attachments.ts'
+import { uploadCost } from '../../protocol/attachments/budget.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import { WINDOW_CHUNKS_MAX } from '../../protocol/attachments/window.ts'
+import { orAborted, sleep } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'
@@ -14,6 +17,7 @@ import { deviceDirectory } from '../support/users.ts'
 import { digestOf, storedBytesAt } from './helpers.ts'
 
 const photo = new File([randomBytes(2.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
+const video = new Blob([randomBytes(9.5 * CHUNK_BYTES)])
 
 afterEach(() => vi.restoreAllMocks())
 
@@ -60,30 +64,35 @@ describe('an attachment', () => {
     expect(await codeOf(attachments.download(next, attachment, { cache: true }))).toBe('not-found')
   })
 
-  it('resumes in both directions after an outage, without repeating a chunk', async () => {
+  it('resumes in both directions after an outage, without repeating a finished chunk', async () => {
     const ada = await openClient(edge.url)
     const realFetch = fetch
-    vi.spyOn(globalThis, 'fetch').mockImplementation((...args) =>
-      realFetch(...args).catch((error) => {
+    const chunks: string[] = []
+    vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+      try {
+        const response = await realFetch(url, init)
+        await response.clone().bytes()
+        if (`${url}`.includes('/attachments/')) {
+          chunks.push(`${init?.method} ${`${url}`.split('?')[0]?.at(-1)}`)
+        }
+
+        return response
+      } catch (error) {
         edge.setOnline(ada, true)
         throw error
-      }),
-    )
+      }
+    })
 
     const progress: number[] = []
     const onProgress = (fraction: number) => {
       progress.push(fraction)
       edge.setOnline(ada, false)
     }
-    await edge.resetMeters()
 
     const attachment = await attachments.upload(ada, photo, { onProgress })
     const copy = await attachments.download(ada, attachment, { onProgress })
 
-    const chunks = (await edge.requests())
-      .filter(({ path }) => path.includes('/attachments/'))
-      .map(({ method, path }) => `${method} ${path.split('?')[0]?.at(-1)}`)
-    expect(chunks).toEqual(['PUT 2', 'PUT 1', 'PUT 0', 'GET 0', 'GET 1', 'GET 2'])
+    expect(chunks.sort()).toEqual(['GET 0', 'GET 1', 'GET 2', 'PUT 0', 'PUT 1', 'PUT 2'])
     expect(progress).toEqual([0.2, 0.6, 1, 0.4, 0.8, 1])
     expect(await digestOf(copy.stream())).toBe(await digestOf(photo.stream()))
   })
@@ -107,6 +116,68 @@ describe('an attachment', () => {
 
     expect((await attachments.download(ada, attachment)).size).toBe(photo.size)
     expect((await storedBytesAt(edge)) - before).toBeLessThan(1.1 * photo.size)
+  })
+
+  it('is charged once for each chunk if copies of its chunks arrive together', async () => {
+    const ada = await openClient(edge.url)
+    const before = await storedBytesAt(edge)
+    const realFetch = fetch
+    vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+      const repeat = init?.method === 'PUT' ? realFetch(url, init) : undefined
+      const [response] = await Promise.all([realFetch(url, init), repeat])
+      return response
+    })
+
+    const attachment = await attachments.upload(ada, video)
+
+    expect((await storedBytesAt(edge)) - before).toBe(uploadCost(video.size).bytes)
+    const copy = await attachments.download(ada, attachment)
+    expect(await digestOf(copy.stream())).toBe(await digestOf(video.stream()))
+    await attachments.delete(ada, attachment)
+  })
+
+  it('reads only a few chunks ahead of a stream, and cancels them with it', async () => {
+    const ada = await openClient(edge.url)
+    const attachment = await attachments.upload(ada, video)
+    await attachments.download(ada, attachment)
+
+    // The edge answers only for the first chunk.
+    const realFetch = fetch
+    const unanswered: AbortSignal[] = []
+    vi.spyOn(globalThis, 'fetch').mockImplementation((url, init) => {
+      if (!`${url}`.includes(attachment.id) || `${url}`.includes(`${attachment.id}/0`)) {
+        return realFetch(url, init)
+      }
+
+      unanswered.push(init!.signal!)
+      return orAborted(new Promise<Response>(() => {}), init!.signal!)
+    })
+
+    const reader = (await attachments.stream(ada, attachment)).getReader()
+    await reader.read()
+    await vi.waitFor(() => expect(unanswered.length).toBeGreaterThan(1))
+    await reader.cancel()
+
+    expect(unanswered.length).toBeLessThanOrEqual(WINDOW_CHUNKS_MAX)
+    expect(unanswered.filter(({ aborted }) => !aborted)).toEqual([])
+
+    vi.restoreAllMocks()
+    await attachments.delete(ada, attachment)
+  })
+
+  it('stops downloading while nobody reads its stream', async () => {
+    const ada = await openClient(edge.url)
+    const attachment = await attachments.upload(ada, video)
+    await attachments.download(ada, attachment)
+    const fetchSpy = vi.spyOn(globalThis, 'fetch')
+
+    const stream = await attachments.stream(ada, attachment)
+    await sleep(500)
+
+    const requests = fetchSpy.mock.calls.filter(([url]) => `${url}`.includes(attachment.id))
+    expect(requests.length, fetchSpy.mock.calls.map(([u])=>`${u}`).join('\n')).toBeLessThanOrEqual(1 + WINDOW_CHUNKS_MAX)
+    expect(await digestOf(stream)).toBe(await digestOf(video.stream()))
+    await attachments.delete(ada, attachment)
   })
 
   it('reports a damaged chunk, and passes none of its bytes on', async () => {
@@ -165,9 +236,9 @@ describe('an attachment', () => {
   it('says what to raise if it exceeds the budget, before more than one chunk is sent', async () => {
     const ada = await openClient(edge.url)
     const onProgress = vi.fn()
-    const video = new Blob(Array.from({ length: 40 }, () => photo))
+    const film = new Blob(Array.from({ length: 40 }, () => photo))
 
-    await expect(attachments.upload(ada, video, { onProgress })).rejects.toMatchObject({
+    await expect(attachments.upload(ada, film, { onProgress })).rejects.toMatchObject({
       code: 'quota',
       hint: 'Raise both USER_BUDGET_SCALE and ATTACHMENT_BUDGET_SCALE at the edge',
     })
@@ -201,9 +272,9 @@ describe('an attachment', () => {
     const before = await storedBytesAt(edge)
     const abandoned = new AbortController()
     const options = { signal: abandoned.signal, onProgress: () => abandoned.abort() }
-    const video = new Blob([new Uint8Array(40 * CHUNK_BYTES + 1)])
+    const film = new Blob([new Uint8Array(40 * CHUNK_BYTES + 1)])
 
-    expect(await codeOf(attachments.upload(ada, video, options))).toBe('aborted')
+    expect(await codeOf(attachments.upload(ada, film, options))).toBe('aborted')
     expect((await storedBytesAt(edge)) - before).toBeLessThan(30_000)
   })
 })

@@ -97,9 +97,9 @@ export class Page extends Realm {
   extraLatencyMs = 0
   /** The IP address by which the edge limits rates. */
   address: string | undefined
-  /** Lets a test observe, drop or falsify this page's requests. It runs in the edge's realm. */
+  /** Lets a test observe, drop or falsify this page's requests. It runs in the edge's realm. `signal` aborts if the page gives the request up. */
   intercept:
-    | ((request: FakeRequest, forward: () => Promise<FakeResponse>) => Promise<FakeResponse>)
+    | ((request: FakeRequest, forward: () => Promise<FakeResponse>, signal?: AbortSignal) => Promise<FakeResponse>)
     | undefined
   readonly uplink = new Bandwidth()
   readonly downlink = new Bandwidth()
@@ -119,13 +119,13 @@ export class Page extends Realm {
   }
 
   /** Called when one of this page's requests arrives at the edge. */
-  askEdge(request: FakeRequest): Promise<FakeResponse> {
+  askEdge(request: FakeRequest, signal?: AbortSignal): Promise<FakeResponse> {
     if (this.address !== undefined) {
       request.headers.set('CF-Connecting-IP', this.address)
     }
 
     const forward = () => this.edge.answer(request)
-    return this.intercept?.(request, forward) ?? forward()
+    return this.intercept?.(request, forward, signal) ?? forward()
   }
 
   /** Breaks all connections to the edge. `noticedBy` selects which sides are notified. */
@@ -222,7 +222,7 @@ export function fakeFetch(
 
     connection.toEdge(async () => {
       const { page } = connection
-      const response = await page.askEdge(request)
+      const response = await page.askEdge(request, signal)
       page.stage.log?.(page.name, `  ${request.method} ${url.pathname}: ${response.status}`)
       connection.toPage(() => {
         connection.end()
