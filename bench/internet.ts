@@ -9,6 +9,7 @@ import type { LaunchOptions, Page } from 'playwright-core'
 import { launcherIn, missing, natlab, SERVER, STUN_SERVERS, within } from '../test/nat/lab.ts'
 import { blockWebrtc } from '../test/support/browser.ts'
 import { cached, progress } from './benchmark.ts'
+import { goOffline } from './browser.ts'
 import { cleanUpAfter } from './clean-up.ts'
 import { type Conditions, Network } from './network.ts'
 
@@ -33,6 +34,7 @@ export const SAME_MACHINE: Conditions = { roundTripMs: 0, isLoopback: true }
 /** Behind NATs, but without any delay or limit. */
 export const NEXT_DOOR: Conditions = { roundTripMs: 0 }
 export const FIBRE: Conditions = { roundTripMs: 30 }
+export const LOSSY: Conditions = { roundTripMs: 30, lossPercent: 0.5 }
 export const BROADBAND: Conditions = {
   roundTripMs: 30,
   downBytesPerSecond: 50_000_000 / 8,
@@ -64,12 +66,17 @@ export async function openInternet(
     return onLoopback(stack, conditions)
   }
 
-  if ((await obstacleToEmulation()) !== undefined) {
-    const caveat = 'without NATs, STUN or distance between the peers'
-    return { ...onLoopback(stack, conditions), caveat }
+  const obstacle = await obstacleToEmulation()
+  if (obstacle === undefined) {
+    return emulate(stack, conditions)
   }
 
-  return emulate(stack, conditions)
+  if (guest.lossPercent !== undefined) {
+    throw new Error(`packet loss cannot be measured on this machine, because ${obstacle}`)
+  }
+
+  const caveat = 'without NATs, STUN or distance between the peers'
+  return { ...onLoopback(stack, conditions), caveat }
 }
 
 async function emulate(
@@ -108,23 +115,21 @@ async function emulate(
     },
     blockUdp: () => cut('udp'),
     async disconnect(guest) {
-      await guest.context().setOffline(true)
-      const outage = await cut()
-      return {
-        async [Symbol.asyncDispose]() {
-          await outage[Symbol.asyncDispose]()
-          await guest.context().setOffline(false)
-        },
-      }
+      await using outage = new AsyncDisposableStack()
+      outage.use(await goOffline(guest))
+      outage.use(await cut())
+
+      return outage.move()
     },
   }
 }
 
 function netemSettings(conditions: Conditions): string[] {
-  const { roundTripMs, downBytesPerSecond = 0, upBytesPerSecond = 0 } = conditions
+  const { roundTripMs, lossPercent = 0, downBytesPerSecond = 0, upBytesPerSecond = 0 } = conditions
   const kilobits = (bytes: number) => (bytes * 8) / 1_000
   return [
     `delay=${roundTripMs / 2}`,
+    `loss=${lossPercent}`,
     `rate=${kilobits(downBytesPerSecond)}`,
     `uprate=${kilobits(upBytesPerSecond)}`,
   ]
@@ -171,9 +176,6 @@ function onLoopback(stack: AsyncDisposableStack, conditions: Record<Device, Cond
       }
     },
     blockUdp: (guest) => guest.addInitScript(blockWebrtc).then(() => new AsyncDisposableStack()),
-    async disconnect(guest) {
-      await guest.context().setOffline(true)
-      return { [Symbol.asyncDispose]: () => guest.context().setOffline(false) }
-    },
+    disconnect: goOffline,
   }
 }
