@@ -1,5 +1,6 @@
 // Sets the stage for a comparison in browsers: the network, and for each library its page and its
-// own server. All servers are in the same place, and run with their default options, unless a benchmark has to lift a limit of our edge.
+// own server. All servers are in the same place, and run with their default options, unless a
+// benchmark has to lift a limit of our edge.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -47,7 +48,9 @@ export async function openStage<Name extends Library>(
 
   progress.show('starting the servers')
   const ports = await byName(libraries, (library) => {
-    return library === WAYPOST ? startEdge(stack, internet, edgeSettings) : startCompetitor(stack, library)
+    return library === WAYPOST
+      ? startEdge(stack, internet, edgeSettings)
+      : startCompetitor(stack, library)
   })
   const addresses = await byName(libraries, async (library) => {
     return internet.expose(await createFront(stack, ports[library]))
@@ -82,7 +85,11 @@ export default {
   },
 }`
 
-async function startEdge(stack: AsyncDisposableStack, { stunUrls }: Internet, settings: Worker['settings']): Promise<number> {
+async function startEdge(
+  stack: AsyncDisposableStack,
+  { stunUrls }: Internet,
+  settings: Worker['settings'],
+): Promise<number> {
   const worker = await deployedWorker()
   const ICE_SERVERS = JSON.stringify(stunUrls.length === 0 ? [] : [{ urls: stunUrls }])
   const edge = await startWorkerd({

@@ -19,6 +19,7 @@ const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const EXPENSIVE = [
   'agreement/proofs',
+  'attachments/transfers.sim',
   'compat/y-websocket/memory',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',

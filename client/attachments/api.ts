@@ -90,9 +90,9 @@ export interface Attachments {
     options?: AttachmentDownloadOptions,
   ): Promise<File>
   /**
-   * Downloads an attachment as fast as you read it, so that it need not fit in memory. Each chunk
-   * is verified before you get it. Reading fails with the errors of `download()`, and `timeoutMs`
-   * applies to each chunk.
+   * Downloads an attachment as fast as you read it, so that it need not fit in memory. It stays at
+   * most about 4 MB ahead of you. Each chunk is verified before you get it. Reading fails with the
+   * errors of `download()`, and `timeoutMs` applies to each chunk.
    *
    * @example
    * const video = await attachments.upload(waypost, new File(['a video'], 'video.mp4'))

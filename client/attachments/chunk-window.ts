@@ -53,7 +53,9 @@ export class ChunkWindow {
       const startedAtMs = nowMs()
       const result = await send(AbortSignal.any([signal, displaced.signal]))
       const durationMs = nowMs() - startedAtMs
-      this.#resize(isSuccess(result) ? { kind: 'transferred', bytes, durationMs } : { kind: 'failed' })
+      this.#resize(
+        isSuccess(result) ? { kind: 'transferred', bytes, durationMs } : { kind: 'failed' },
+      )
 
       return result
     } catch (error) {

@@ -174,7 +174,9 @@ export class StoredAttachment implements AttachmentService {
     return { kind: 'stored', isFileComplete }
   }
 
-  /** Returns the result for a chunk that is a repeat or does not belong here, and else undefined. */
+  /**
+   * Returns the result for a chunk that is a repeat or does not belong here, and else undefined.
+   */
   #findResultWithoutStoring({ index, fileBytes, uploader }: ChunkUpload): PutResult | undefined {
     const header = this.#header
     if (header === undefined) {

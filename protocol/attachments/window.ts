@@ -10,7 +10,9 @@ export const WINDOW_CHUNKS_MIN = 1
 /** This also bounds the chunks that one transfer has sent or read ahead, and so its memory. */
 export const WINDOW_CHUNKS_MAX = 6
 
-/** The window grows if a whole chunk takes less than the first time, and shrinks above the second. */
+/**
+ * The window grows if a whole chunk takes less than the first time, and shrinks above the second.
+ */
 const QUICK_CHUNK_MS = 1_000
 const SLOW_CHUNK_MS = 2_000
 

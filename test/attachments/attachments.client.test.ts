@@ -175,7 +175,7 @@ describe('an attachment', () => {
     await sleep(500)
 
     const requests = fetchSpy.mock.calls.filter(([url]) => `${url}`.includes(attachment.id))
-    expect(requests.length, fetchSpy.mock.calls.map(([u])=>`${u}`).join('\n')).toBeLessThanOrEqual(1 + WINDOW_CHUNKS_MAX)
+    expect(requests.length).toBeLessThanOrEqual(1 + WINDOW_CHUNKS_MAX)
     expect(await digestOf(stream)).toBe(await digestOf(video.stream()))
     await attachments.delete(ada, attachment)
   })

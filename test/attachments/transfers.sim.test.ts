@@ -3,16 +3,27 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { Attachment, AttachmentTransferOptions } from '../../client/attachments.ts'
 import type { Waypost } from '../../client/index.ts'
+import { type UploadTotals, uploadCost } from '../../protocol/attachments/budget.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import { WINDOW_CHUNKS_MAX } from '../../protocol/attachments/window.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { createFile } from '../documents/simulated-file.ts'
 import { FakeResponse } from '../sim/clients/http.ts'
-import { errorCode, HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
+import {
+  errorCode,
+  HOUR,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type Team,
+} from '../sim/clients/team.ts'
 
 const STEP_MS = 100
 
 interface ChunkRequest {
   readonly method: string
+  readonly id: string
   readonly index: number
   readonly signal: AbortSignal | undefined
 }
@@ -28,12 +39,12 @@ class SharedLink {
 
   constructor({ page }: Tab) {
     page.intercept = async ({ url, method }, forward, signal) => {
-      const [, index] = /\/attachments\/[\w-]+\/(\d+)/.exec(url) ?? []
+      const [, id = '', index] = /\/attachments\/([\w-]+)\/(\d+)/.exec(url) ?? []
       if (index === undefined) {
         return forward()
       }
 
-      const request = { method, index: Number(index), signal }
+      const request = { method, id, index: Number(index), signal }
       this.requests.push(request)
       await this.#carry(request)
 
@@ -251,4 +262,63 @@ it('rejects an upload of which the edge has lost a chunk', async () => {
   link.answer = ({ index }) => (index === 2 ? new FakeResponse(null, { status: 204 }) : undefined)
 
   expect(await errorCode(upload(fileOf(4)))).toBe('not-found')
+})
+
+/** Delays each charge on its way to the budget, and counts those that are under way together. */
+function delayCharges(delayMs: number) {
+  const objects = (team.edge.env as unknown as ServiceEnv).SERVICE_OBJECTS
+  const charges = { count: 0, countMax: 0 }
+
+  const getByName = (name: string) => ({
+    async run(method: string, args: readonly unknown[]) {
+      if (method === 'chargeChunk') {
+        charges.count += 1
+        charges.countMax = Math.max(charges.countMax, charges.count)
+        await new Promise<void>((resolve) => team.edge.realm.after(delayMs, resolve))
+        charges.count -= 1
+      }
+
+      return objects.getByName(name).run(method, args)
+    },
+  })
+  Object.assign(team.edge.env, { SERVICE_OBJECTS: { ...objects, getByName } })
+  team.edge.hibernate()
+
+  return charges
+}
+
+function chargedBytes(): number | undefined {
+  const totals = [...team.edge.objects.values()].map(
+    ({ storage }) => storage.kv.get('totals/default') as UploadTotals | undefined,
+  )
+  return totals.find((each) => each !== undefined)?.storedBytes
+}
+
+it('charges several chunks at once if the budget is far away', async () => {
+  const charges = delayCharges(500)
+
+  await upload(fileOf(20))
+
+  expect(charges.countMax).toBe(WINDOW_CHUNKS_MAX)
+  expect(chargedBytes()).toBe(uploadCost(20 * CHUNK_BYTES).bytes)
+})
+
+it('credits all chunks of an upload that is deleted while they are being charged', async () => {
+  const other = await prepare(1)
+  const charges = delayCharges(600)
+  const controller = new AbortController()
+  await tab.run((waypost) => {
+    const { signal } = controller
+    void errorCode(team.sdk.attachments.upload(waypost, fileOf(20), { signal }))
+  })
+  await team.until(() => charges.count > 1)
+
+  const { id } = link.requests[0]!
+  await tab.run((waypost) => {
+    controller.abort()
+    return team.sdk.attachments.delete(waypost, { ...other, id })
+  })
+  await team.advance(MINUTE)
+
+  expect(chargedBytes()).toBe(uploadCost(other.size).bytes)
 })

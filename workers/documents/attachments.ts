@@ -7,7 +7,11 @@
 // long as the document. A detached attachment is erased after a week, unless it is adopted again.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
-import { ACCESS_KEY_HEADER, FILE_COMPLETE_STATUS, getAttachment } from '../../protocol/attachments/service.ts'
+import {
+  ACCESS_KEY_HEADER,
+  FILE_COMPLETE_STATUS,
+  getAttachment,
+} from '../../protocol/attachments/service.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'

@@ -121,7 +121,7 @@ export interface Signatures extends MlDsa {
 
 export interface Suite {
   readonly hash: Hash
-  /** AES-256-GCM, for messages between peers and for documents. */
+  /** AES-256-GCM, for messages between peers, documents and attachments. */
   readonly gcm: Aead
   /** ChaCha20-Poly1305, for HPKE, features and backups. `key` rejects if its download fails. */
   readonly aead: Aead

@@ -97,9 +97,16 @@ export class Page extends Realm {
   extraLatencyMs = 0
   /** The IP address by which the edge limits rates. */
   address: string | undefined
-  /** Lets a test observe, drop or falsify this page's requests. It runs in the edge's realm. `signal` aborts if the page gives the request up. */
+  /**
+   * Lets a test observe, drop or falsify this page's requests. It runs in the edge's realm.
+   * `signal` aborts if the page gives the request up.
+   */
   intercept:
-    | ((request: FakeRequest, forward: () => Promise<FakeResponse>, signal?: AbortSignal) => Promise<FakeResponse>)
+    | ((
+        request: FakeRequest,
+        forward: () => Promise<FakeResponse>,
+        signal?: AbortSignal,
+      ) => Promise<FakeResponse>)
     | undefined
   readonly uplink = new Bandwidth()
   readonly downlink = new Bandwidth()
