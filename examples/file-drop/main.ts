@@ -1,6 +1,6 @@
 // A file drop. Files go from this tab to everyone who opens its link, and no server stores them.
 import { renderSVG } from 'uqr'
-import { createClient, type Peer, type Transfer } from 'waypost'
+import { createClient, type IncomingFile, type Peer, type Transfer } from 'waypost'
 import {
   $,
   copyLink,
@@ -11,6 +11,11 @@ import {
   showPeopleIn,
   showStatus,
 } from '../shared/ui.ts'
+import { receive } from './disk.ts'
+import { formatBytes, measureSpeed } from './speed.ts'
+
+const PATHS = { direct: 'direct', relay: 'relayed', mailbox: 'relayed' }
+const REFRESH_MS = 500
 
 const secret = secretInUrl()
 $<HTMLImageElement>('#qr').src =
@@ -35,15 +40,15 @@ const files = room.channel('files')
 function share(file: File) {
   const card = showFile(file)
   const send = (to: Peer) =>
-    showTransfer(card, 'to', to, (options) => files.sendFile(file, { to, ...options }))
+    showTransfer(card, file, 'to', to, (options) => files.sendFile(file, { to, ...options }))
   room.peers.forEach(send)
   room.on('join', send)
 }
 
 files.on('file', (offer, { from }) => {
   const card = showFile(offer)
-  showTransfer(card, 'from', from, async (options) => {
-    const file = await offer.accept(options)
+  showTransfer(card, offer, 'from', from, async (options) => {
+    const file = await receive(offer, options)
     const href = URL.createObjectURL(file)
     $('.row', card).append(
       Object.assign(el('a', 'button primary', 'Save'), { href, download: file.name }),
@@ -51,9 +56,8 @@ files.on('file', (offer, { from }) => {
   })
 })
 
-function showFile({ name, size }: { name: string; size: number }) {
-  const shownSize = size < 1e6 ? `${Math.ceil(size / 1e3)} kB` : `${(size / 1e6).toFixed(1)} MB`
-  const title = el('span', 'grow', el('b', '', name), ' ', el('small', '', shownSize))
+function showFile({ name, size }: File | IncomingFile) {
+  const title = el('span', 'grow', el('b', '', name), ' ', el('small', '', formatBytes(size)))
   const card = el('li', 'card stack', el('div', 'row', title))
   $('#files').prepend(card)
 
@@ -61,26 +65,61 @@ function showFile({ name, size }: { name: string; size: number }) {
 }
 
 /**
- * Runs a transfer, and shows its progress and its outcome. It pauses during an outage, and fails
- * after a minute without progress.
+ * Runs a transfer, and shows its progress, speed, path and outcome. It pauses during an outage, and
+ * fails after a minute without progress.
  */
-function showTransfer(
+async function showTransfer(
   card: Element,
+  { name, size }: File | IncomingFile,
   direction: 'to' | 'from',
   peer: Peer,
   run: (options: Transfer) => Promise<void>,
 ) {
   const who = `${direction} ${lookOf(peer.presence.name).name}`
-  const label = el('small', '', `${direction === 'to' ? 'Sending' : 'Receiving'} ${who}`)
-  const progress = Object.assign(el('progress', ''), { value: 0, ariaLabel: label.textContent })
-  const line = card.appendChild(el('div', 'row transfer', label, progress))
-  run({ timeoutMs: 60_000, onProgress: (value) => Object.assign(progress, { value }) })
-    .then(() => label.replaceChildren(`✓ ${direction === 'to' ? 'Sent' : 'Received'} ${who}`))
-    .catch((error) => {
-      line.classList.add('failed')
-      label.replaceChildren(`The transfer ${who} failed: ${error.message}`)
-    })
-    .finally(() => progress.remove())
+  const label = el('small', '')
+  const progress = Object.assign(el('progress', ''), { value: 0, ariaLabel: `${name} ${who}` })
+  const details = el('small', 'details')
+  const line = card.appendChild(el('div', 'row wrap transfer', label, details, progress))
+
+  // Screen readers announce the start and the end, but not the numbers in between.
+  const announce = (text: string) => {
+    label.textContent = text
+    $('#announcements').append(el('p', '', `${name}: ${text}`))
+  }
+
+  // A transfer can begin on the relay, and move to a direct connection once that has opened.
+  const showDetails = (text: string) => {
+    const via = room.peers.find(({ connectionId }) => connectionId === peer.connectionId)?.via
+    details.textContent = via ? `${text} · ${PATHS[via]}` : text
+  }
+
+  const speed = measureSpeed()
+  const refresh = () => {
+    const bytesPerSecond = speed.current(progress.value * size)
+    const idle = progress.value === 0 ? 'waiting' : 'paused'
+    const pace = bytesPerSecond > 0 ? `${formatBytes(bytesPerSecond)}/s` : idle
+    showDetails(`${Math.floor(progress.value * 100)}% · ${pace}`)
+  }
+
+  // An outage brings no progress to report, so it takes a timer to show it.
+  const timer = setInterval(refresh, REFRESH_MS)
+  const stopWatchingPath = room.on('update', refresh)
+  refresh()
+  announce(`${direction === 'to' ? 'Sending' : 'Receiving'} ${who}`)
+
+  try {
+    await run({ timeoutMs: 60_000, onProgress: (value) => Object.assign(progress, { value }) })
+    announce(`✓ ${direction === 'to' ? 'Sent' : 'Received'} ${who}`)
+    showDetails(`${formatBytes(speed.average(size))}/s on average`)
+  } catch (error) {
+    announce(`The transfer ${who} failed: ${(error as Error).message}`)
+    line.classList.add('failed')
+    details.remove()
+  } finally {
+    clearInterval(timer)
+    stopWatchingPath()
+    progress.remove()
+  }
 }
 
 const input = $<HTMLInputElement>('[type=file]')

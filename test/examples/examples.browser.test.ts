@@ -1,6 +1,8 @@
 // Runs the examples in two Chromium tabs, and serves them in the same way as `npx waypost dev`
 // does. The examples that have a server need the built package, so other files run them.
 
+import { randomBytes } from 'node:crypto'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { renderSVG } from 'uqr'
@@ -9,7 +11,7 @@ import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import { packageSources } from '../../scripts/package-sources.ts'
 import { root } from '../../scripts/paths.ts'
-import { goesOffline, TestBrowser } from '../support/browser.ts'
+import { blockWebrtc, goesOffline, TestBrowser } from '../support/browser.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { expectAccessible } from './accessibility.ts'
@@ -271,14 +273,49 @@ it('the publish example shows the latest note to a stranger, after its author ha
   await expectAccessible(reader)
 })
 
+const drop = (page: Page, name: string, buffer: Buffer, mimeType = '') =>
+  page.setInputFiles('[type=file]', { name, mimeType, buffer })
+
+/** Opens the file drop in `receiver`, and in a new page that is returned. */
+async function openFileDrop(receiver: Page): Promise<Page> {
+  const sender = await open('file-drop/')
+  await receiver.goto(sender.url())
+  await shows(sender, '#people', '2 here')
+  return sender
+}
+
+/** Saves the received file with the keyboard, and expects it to have this name and these bytes. */
+async function expectToSave(page: Page, name: string, bytes: Buffer): Promise<void> {
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    page.getByRole('link', { name: 'Save' }).press('Enter'),
+  ])
+
+  expect(download.suggestedFilename()).toBe(name)
+  expect(readFileSync(await download.path()).equals(bytes)).toBe(true)
+}
+
+/** Counts the files that the file drop has in the origin-private file system. */
+const countStoredFiles = (page: Page) =>
+  page.evaluate(async () => {
+    const count = async (folder: FileSystemDirectoryHandle): Promise<number> => {
+      let total = 0
+      for await (const entry of folder.values()) {
+        total += entry.kind === 'file' ? 1 : await count(entry as FileSystemDirectoryHandle)
+      }
+
+      return total
+    }
+
+    // A folder may be deleted while it is being counted.
+    return count(await navigator.storage.getDirectory()).catch(() => undefined)
+  })
+
 it('the file-drop example delivers a file to someone who opens its link later', async () => {
   const one = await open('file-drop/')
   await shows(one, '#status', 'Online')
-  await one.setInputFiles('[type=file]', {
-    name: 'notes.txt',
-    mimeType: 'text/plain',
-    buffer: Buffer.from('hello'),
-  })
+  const bytes = randomBytes(300_000)
+  await drop(one, 'page.html', bytes, 'text/html')
 
   const link = await one.getByLabel('Link', { exact: true }).inputValue()
   expect(decodeURIComponent((await one.locator('#qr').getAttribute('src'))!)).toContain(
@@ -286,10 +323,84 @@ it('the file-drop example delivers a file to someone who opens its link later', 
   )
   const other = await browser.emptyPage()
   await other.goto(link)
-  const save = other.getByRole('link', { name: 'Save' })
-  expect(
-    await save.evaluate(async ({ href }: HTMLAnchorElement) => (await fetch(href)).text()),
-  ).toBe('hello')
+  await expectToSave(other, 'page.html', bytes)
+  expect(await countStoredFiles(other)).toBe(1)
+
+  const servedType = await other
+    .getByRole('link', { name: 'Save' })
+    .evaluate(async ({ href }: HTMLAnchorElement) => (await (await fetch(href)).blob()).type)
+  expect(servedType).toBe('application/octet-stream')
+
   await shows(one, '#files', 'Sent to')
+  for (const page of [one, other]) {
+    await shows(page, '.details', /^[\d.]+ [kM]B\/s on average · (direct|relayed)$/)
+  }
+
   await expectAccessible(other)
+})
+
+it('the file-drop example shows the speed, the path and a pause, and announces none of them', async () => {
+  const receiver = await browser.emptyPage()
+  await receiver.addInitScript(blockWebrtc)
+  const sender = await openFileDrop(receiver)
+
+  // The relay's bandwidth limit makes this last for several seconds.
+  const bytes = randomBytes(20_000_000)
+  await drop(sender, 'video.mp4', bytes)
+  for (const page of [sender, receiver]) {
+    await shows(page, '.details', /^[1-9]\d?% · [\d.]+ [kM]B\/s · relayed$/)
+  }
+
+  await goesOffline(receiver)
+  for (const page of [sender, receiver]) {
+    await shows(page, '.details', 'paused')
+  }
+
+  await expectAccessible(receiver, 'file-drop-paused')
+  await receiver.context().setOffline(false)
+  await expectToSave(receiver, 'video.mp4', bytes)
+  await expect
+    .poll(() => receiver.getByRole('log').locator('p').allTextContents())
+    .toEqual([expect.stringContaining('Receiving from'), expect.stringContaining('Received from')])
+})
+
+it('the file-drop example deletes the files of a closed tab, but not those of an open one', async () => {
+  const receiver = await browser.emptyPage()
+  const sender = await openFileDrop(receiver)
+  const bytes = randomBytes(1_000)
+  await drop(sender, 'notes.txt', bytes)
+  await shows(receiver, '#files', 'Received from')
+
+  const otherTab = await receiver.context().newPage()
+  await otherTab.goto(sender.url())
+  await shows(otherTab, '#files', 'Received from')
+  expect(await countStoredFiles(otherTab)).toBe(2)
+  await expectToSave(receiver, 'notes.txt', bytes)
+
+  await receiver.close()
+  await expect.poll(() => countStoredFiles(otherTab)).toBe(1)
+  await expectToSave(otherTab, 'notes.txt', bytes)
+})
+
+it('the file-drop example says that the storage is full, and deletes the incomplete file', async () => {
+  const receiver = await browser.emptyPage()
+  const session = await receiver.context().newCDPSession(receiver)
+  const { origin } = new URL(server.resolvedUrls!.local[0]!)
+  await session.send('Storage.overrideQuotaForOrigin', { origin, quotaSize: 1_000_000 })
+
+  const sender = await openFileDrop(receiver)
+  await drop(sender, 'video.mp4', Buffer.alloc(10_000_000))
+  await shows(receiver, '.failed', 'there is not enough storage space')
+  await shows(sender, '.failed', 'failed')
+  expect(await countStoredFiles(receiver)).toBe(0)
+})
+
+it('the file-drop example receives into memory if the browser cannot write files', async () => {
+  const receiver = await browser.emptyPage()
+  await receiver.addInitScript('delete FileSystemFileHandle.prototype.createWritable')
+  const bytes = randomBytes(1_000)
+  await drop(await openFileDrop(receiver), 'notes.txt', bytes)
+
+  await expectToSave(receiver, 'notes.txt', bytes)
+  expect(await countStoredFiles(receiver)).toBe(0)
 })
