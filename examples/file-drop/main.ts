@@ -14,7 +14,6 @@ import {
 import { receive } from './disk.ts'
 import { formatBytes, measureSpeed } from './speed.ts'
 
-const PATHS = { direct: 'direct', relay: 'relayed', mailbox: 'relayed' }
 const REFRESH_MS = 500
 
 const secret = secretInUrl()
@@ -90,7 +89,7 @@ async function showTransfer(
   // A transfer can begin on the relay, and move to a direct connection once that has opened.
   const showDetails = (text: string) => {
     const via = room.peers.find(({ connectionId }) => connectionId === peer.connectionId)?.via
-    details.textContent = via ? `${text} · ${PATHS[via]}` : text
+    details.textContent = via ? `${text} · ${via === 'direct' ? 'direct' : 'relayed'}` : text
   }
 
   const speed = measureSpeed()
