@@ -41,7 +41,7 @@ const EXPENSIVE = [
   'project/{cli/cli,cli/vars,docs/docs-code,docs/reference,package/worker-bundle}',
   'project/repository/{long-runs,package-folders}',
   'server/large-log',
-  'sim/clients/{crowded-room,link-lifetime}.sim',
+  'sim/clients/{crowded-room,extra-connections,link-lifetime}.sim',
   'topics/{simulation/losses.sim,simulation/topics.sim,unreliable-traffic}',
   'users/verification.sim',
 ]

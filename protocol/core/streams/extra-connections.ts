@@ -55,7 +55,7 @@ export class ExtraConnections {
   /** True while we want our data to take the extra connections. */
   #isSpreading = false
   #sample = new Sample()
-  /** How much the main connection has carried alone, since it last had room to spare. */
+  /** How much the main connection has carried alone since it had room to spare, or a file began. */
   #limitedBytes = 0
 
   /** The latest rates, in bytes per millisecond. */
@@ -82,6 +82,11 @@ export class ExtraConnections {
 
   /** This much is about to be sent. On a long path, we do not wait to see that it is slow. */
   expect(bytes: number, pacer: Pacer, nowMs: number): void {
+    if (!this.#isSpreading) {
+      this.#sample = new Sample()
+      this.#limitedBytes = 0
+    }
+
     const isPromising = pacer.shortestRoundTripMs >= LONG_PATH_MS && nowMs >= this.#trialAtMs
     if (bytes < LARGE_BYTES || pacer.path !== 'direct' || !isPromising) {
       return
@@ -128,12 +133,17 @@ export class ExtraConnections {
     const isLimitedByPath = limitedBytes >= bytes / 2
     this.#limitedBytes = isLimitedByPath ? this.#limitedBytes + bytes : 0
 
-    const isLarge = this.#limitedBytes >= LARGE_BYTES || (isLimitedByPath && this.#extras.size > 0)
-    const wereFaster = this.#spreadRate >= GAIN_MIN * this.#aloneRate
     const isFastEnough =
       pacer.shortestRoundTripMs < LONG_PATH_MS && this.#aloneRate >= FAST_BYTES_PER_MS
+    if (!isLimitedByPath || isFastEnough) {
+      return
+    }
 
-    if (isLarge && !isFastEnough && (wereFaster || nowMs >= this.#trialAtMs)) {
+    // Going back to connections that are still open costs nothing.
+    const areOpen = this.#extras.size > 0
+    const wereFaster = this.#spreadRate >= GAIN_MIN * this.#aloneRate
+    const isTrialDue = nowMs >= this.#trialAtMs && (areOpen || this.#limitedBytes >= LARGE_BYTES)
+    if (isTrialDue || (areOpen && wereFaster)) {
       this.#spread(nowMs)
     }
   }

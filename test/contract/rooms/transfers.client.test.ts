@@ -141,11 +141,11 @@ describe('an incomplete file', () => {
       ),
     ).toBe(true)
 
-    expect(fractions[0]).toBeGreaterThan(PART / bytes.length)
+    expect(fractions[0]).toBe(PART / bytes.length)
     await sending
   })
 
-  it('is continued only by the same contents from the same sender, and is deleted once complete', async () => {
+  it('is continued only by the same file from the same sender, and is deleted once complete', async () => {
     const load = pages()
     const [bob, ada, eve] = [await load('bob'), await load('ada'), await load('eve')]
     const offer = async (from: ReadyRoom, contents: Uint8Array<ArrayBuffer>) => {
@@ -161,20 +161,49 @@ describe('an incomplete file', () => {
     await acceptPart(await offer(ada.room, bytes), () => ada.waypost.close())
     const { room } = await load('ada')
     expect((await offer(eve.room, bytes)).receivedBytes).toBe(0)
-    expect((await offer(room, bytes.with(PART / 2, bytes[PART / 2]! ^ 1))).receivedBytes).toBe(0)
+    expect((await offer(room, bytes.with(0, bytes[0]! ^ 1))).receivedBytes).toBe(0)
     const again = await offer(room, bytes)
     expect([again.receivedBytes, await equals(await again.accept(), bytes)]).toEqual([PART, true])
     expect((await offer(room, bytes)).receivedBytes).toBe(0)
   })
 
-  it('can be streamed from an offset', async () => {
+  it('is replaced if the sender has changed a byte in the middle of it', async () => {
+    const load = pages()
+    const [bob, ada] = [await load('bob'), await load('ada')]
+    const send = (contents: Uint8Array<ArrayBuffer>, signal?: AbortSignal) =>
+      codeOf(
+        ada.room
+          .channel('files')
+          .sendFile(new Blob([contents]), { to: bob.waypost.id, ...(signal && { signal }) }),
+      )
+
+    const stop = new AbortController()
+    void send(bytes, stop.signal)
+    await acceptPart(await nextOffer(bob.room), () => stop.abort())
+
+    const changed = bytes.with(PART / 2, bytes[PART / 2]! ^ 1)
+    const sending = send(changed)
+    expect(await equals(await (await nextOffer(bob.room)).accept(), changed)).toBe(true)
+    expect(await sending).toBe('none')
+  })
+
+  it('can be streamed after the bytes that the receiver has saved, if they are its beginning', async () => {
     const { rooms, clients } = await openRoom(edge.url, [{}, {}])
-    const sending = rooms[0]!.channel('files').sendFile(new Blob([bytes]), { to: clients[1]!.id })
+    const send = () =>
+      codeOf(rooms[0]!.channel('files').sendFile(new Blob([bytes]), { to: clients[1]!.id }))
+    const restAfter = (offer: IncomingFile, saved: Uint8Array<ArrayBuffer>) =>
+      new Response(offer.stream({ resumeFrom: new Blob([saved]) }))
+    const saved = bytes.slice(0, -1_001)
+
+    const sending = send()
     const offer = await nextOffer(rooms[1]!)
-    expect(() => offer.stream({ offset: bytes.length + 1 })).toThrow(RangeError)
-    const offset = bytes.length - 70_001
-    expect(await equals(new Response(offer.stream({ offset })), bytes.subarray(offset))).toBe(true)
-    await sending
+    expect(() => restAfter(offer, new Uint8Array(bytes.length + 1))).toThrow(TypeError)
+    expect(await equals(restAfter(offer, saved), bytes.subarray(saved.length))).toBe(true)
+    expect(await sending).toBe('none')
+
+    const failing = send()
+    const rest = restAfter(await nextOffer(rooms[1]!), saved.with(PART, saved[PART]! ^ 1))
+    expect([await codeOf(rest.arrayBuffer()), await failing]).toEqual(['unverified', 'reset'])
   })
 })
 

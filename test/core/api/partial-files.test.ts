@@ -1,10 +1,11 @@
 // Tests what a hostile sender can make a receiver store of incomplete files.
 
 import { expect, it } from 'vitest'
-import { PART_BYTES } from '../../../client/core/channels/files/offer.ts'
+import { FILE_REQUEST, PART_BYTES } from '../../../client/core/channels/files/offer.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import type { IncomingFile } from '../../../client/index.ts'
-import { encodeCbor, tryDecodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { decode } from '../../../protocol/core/base/codec.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 
 function receiver() {
   const rows = new Map<string, Uint8Array>()
@@ -28,7 +29,7 @@ function receiver() {
   const offer = async (parts: number, sent = 0, more = {}) => {
     const { readable, writable } = new TransformStream()
     const write = (answer: Uint8Array) => {
-      const offset = tryDecodeCbor(answer)[0] as number
+      const offset = decode(FILE_REQUEST, answer).start
       new Blob([new Uint8Array(sent - offset)])
         .stream()
         .pipeTo(writable)
@@ -40,7 +41,7 @@ function receiver() {
       name: 'photo.jpg',
       type: '',
       size: parts * PART_BYTES + 1,
-      hash: 'a'.repeat(64),
+      sample: 'a',
       call: call++,
       ...more,
     }
@@ -57,11 +58,11 @@ function receiver() {
 
   /** Records an incomplete file in the index, without spending the memory for its parts. */
   const pretend = (id: string, parts: number) =>
-    rows.set(`files/index/${id}`, encodeCbor([Date.now() - 1_000, parts, parts, ''], 'index'))
+    rows.set(`files/index/${id}`, encodeCbor([Date.now() - 1_000, parts, parts], 'index'))
   return { rows, offer, receive, pretend }
 }
 
-it('does not orphan parts when a smaller file with the same hash completes', async () => {
+it('does not orphan parts when a smaller file with the same sample completes', async () => {
   const { rows, offer, receive } = receiver()
   await receive(8, 3 * PART_BYTES)
   await (await offer(1, PART_BYTES + 1)).accept()
@@ -99,7 +100,7 @@ it('applies the limit to concurrent downloads together', async () => {
   const { rows, receive, pretend } = receiver()
   pretend('other', 509)
   await Promise.all(
-    ['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { hash: digit.repeat(64) })),
+    ['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { sample: digit })),
   )
   expect([rows.has('files/index/other'), rows.size]).toEqual([false, 6])
 })

@@ -4,7 +4,8 @@
 import { hash } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
-import { Download } from '../../../client/core/channels/files/download.ts'
+import { Download, sendRequest } from '../../../client/core/channels/files/download.ts'
+import { RANGE_BYTES_MAX } from '../../../client/core/channels/files/offer.ts'
 import { PartialFile } from '../../../client/core/channels/files/partial-file.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import { sendFile } from '../../../client/core/channels/files/send.ts'
@@ -75,20 +76,9 @@ class Pair {
     return openStream(this.#owner, 'bytes', { to: 'bob', ...options })
   }
 
-  /** Sends a file that can be read without any real time passing. */
   send(contents: number | Uint8Array, options: FileOptions = {}) {
     const bytes = typeof contents === 'number' ? new Uint8Array(contents) : contents
-    const slice = (from: number, to: number) => ({
-      arrayBuffer: async () => bytes.slice(from, to).buffer,
-    })
-
-    return this.sendBlob(
-      Object.defineProperties(new Blob([]), {
-        size: { value: bytes.length },
-        slice: { value: slice },
-      }),
-      options,
-    )
+    return this.sendBlob(fileOf(bytes), options)
   }
 
   sendBlob(file: Blob, options: FileOptions = {}) {
@@ -146,6 +136,7 @@ class Pair {
 
           return queue.then(() => 'relay' as const)
         },
+        extraConnections: { connect() {}, disconnect() {} },
         waitForBandwidth: () => undefined,
         isReachable: () => this.state !== 'reconnecting',
         onStream: (stream) =>
@@ -166,6 +157,18 @@ class Pair {
       },
     )
   }
+}
+
+/** Returns a file that can be read without any real time passing. */
+function fileOf(bytes: Uint8Array): Blob {
+  const slice = (from: number, to: number) => ({
+    arrayBuffer: async () => bytes.slice(from, to).buffer,
+  })
+
+  return Object.defineProperties(new Blob([]), {
+    size: { value: bytes.length },
+    slice: { value: slice },
+  })
 }
 
 function streamOf(...chunks: Uint8Array[]): ReadableStream<Uint8Array> {
@@ -367,6 +370,29 @@ describe('a file that an outage interrupts', () => {
     expect([isIntact(), pair.incoming]).toEqual([true, []])
   })
 
+  it('continues even if its beginning was still being compared', async () => {
+    const pair = new Pair()
+    const sending = pair.send(BYTES)
+    const offer = await pair.offer()
+    const chunks: Uint8Array[] = []
+
+    const readable = offer.stream({ resumeFrom: fileOf(BYTES.subarray(0, 1_000)) })
+    void readable.pipeTo(new WritableStream({ write: (bytes) => void chunks.push(bytes) }))
+
+    // The request for the hash gets through, but its answer does not.
+    await pass(3)
+    pair.state = 'silent'
+    await pass(50_000)
+    expect(chunks).toEqual([])
+
+    pair.giveUp()
+    pair.state = 'up'
+    await pass(5_000)
+
+    expect(sending.is).toBe('resolved')
+    expect(Buffer.concat(chunks).equals(BYTES.subarray(1_000))).toBe(true)
+  })
+
   it('fails on both sides once the peer is known to have left', async () => {
     const { pair, outcomesAfter } = await interrupt()
     pair.hasLeft = true
@@ -450,6 +476,41 @@ describe('a stream', () => {
   })
 })
 
+describe('the first bytes of a file', () => {
+  it('leave before the rest of it has been read', async () => {
+    const [pair, size] = [new Pair(), 1_000_000_000]
+    let readBytes = 0
+    const slice = (start: number, end: number) => {
+      readBytes += end - start
+      return { arrayBuffer: async () => new ArrayBuffer(end - start) }
+    }
+
+    const properties = { size: { value: size }, slice: { value: slice } }
+    pair.sendBlob(Object.defineProperties(new Blob([]), properties))
+    const reading = outcomeOf((await pair.offer()).stream().getReader().read())
+    await pass(10)
+
+    expect(reading.is).toBe('resolved')
+    expect(readBytes).toBeLessThan(3_000_000)
+  })
+})
+
+describe('a hostile receiver', () => {
+  it.each([
+    ['beyond the end', { start: 0, end: 100_000_001 }],
+    ['that runs backwards', { start: 2, end: 1 }],
+    ['that takes too long to hash', { start: 0, end: RANGE_BYTES_MAX + 1 }],
+  ])('cannot request a range %s', async (_, request) => {
+    const pair = new Pair()
+    const sending = pair.send(100_000_000)
+    await pass(100)
+
+    sendRequest(pair.incoming[0]!.stream, request)
+    await pass(100)
+    expect(sending.is).toBe('unverified')
+  })
+})
+
 describe('a hostile sender', () => {
   const header = (...values: unknown[]) => {
     const bytes = encodeCbor(values, 'header')
@@ -458,7 +519,7 @@ describe('a hostile sender', () => {
   const announce = async (file: object, ...chunks: Uint8Array[]) => {
     const pair = new Pair()
     const writer = pair.ada.open('channel').writable.getWriter()
-    await writer.write(header('room', 'files', { hash: '0'.repeat(64), call: 1, ...file }))
+    await writer.write(header('room', 'files', { sample: '', call: 1, ...file }))
     const offer = await pair.offer()
 
     for (const chunk of chunks) {
@@ -532,7 +593,8 @@ describe('a failure on our own side', () => {
   it('ends a download only once, although its pending read fails too', async () => {
     const [, stream] = await new Pair().opened()
     const onEnd = vi.fn()
-    const download = new Download(stream, { size: 10, offset: 0, options: {}, onEnd })
+    const beginning = { contents: new Blob([]), truncate() {} }
+    const download = new Download(stream, { size: 10, beginning, options: {}, onEnd })
     download.start()
     const readable = download.readable()
     await pass(100)

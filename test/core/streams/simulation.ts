@@ -229,6 +229,11 @@ export class StreamsPeer {
       case 'accepted':
         return
 
+      // test/sim/clients has extra connections. Here, the peer declines them.
+      case 'connect':
+      case 'disconnect':
+        return this.dispatch({ kind: 'connection', connection: effect.connection, event: 'closed' })
+
       case 'drop':
         this.drops.push(effect.reason)
         return

@@ -64,7 +64,7 @@ export class Pipe {
  * One direction of a page's network link. Its bandwidth applies to messages and bodies, and is
  * unlimited by default.
  */
-class Bandwidth {
+export class Bandwidth {
   bytesPerSecond = Number.POSITIVE_INFINITY
   totalBytes = 0
   #freeAtMs = 0
@@ -110,6 +110,9 @@ export class Page extends Realm {
     | undefined
   readonly uplink = new Bandwidth()
   readonly downlink = new Bandwidth()
+  /** The limits on what it sends over all direct connections together, and over each of them. */
+  readonly directUplink = new Bandwidth()
+  connectionBytesPerSecond = Number.POSITIVE_INFINITY
   /** When the page last received data from the edge or from a peer. */
   receivedAtMs = 0
   /** Messages sent and received on data channels. */

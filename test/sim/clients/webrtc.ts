@@ -3,7 +3,7 @@
 // back and unordered channels lose it. The connection then reports `disconnected` and later
 // `failed`, as ICE does.
 
-import { type Page, Pipe } from './network.ts'
+import { Bandwidth, type Page, Pipe } from './network.ts'
 import { currentRealm } from './realm.ts'
 
 /** Time after the peer's last response at which Chromium changes the connection state. */
@@ -59,6 +59,7 @@ export class FakePeerConnection {
   readonly page = currentRealm() as Page
   peer: FakePeerConnection | undefined
   connectionState = 'new'
+  iceServers: unknown
   localDescription: Description | null = null
   remoteDescription: Description | null = null
   onicecandidate: ((event: { readonly candidate: object | null }) => void) | undefined
@@ -66,6 +67,8 @@ export class FakePeerConnection {
   readonly #index = all.push(this) - 1
   readonly #world = this.page.stage.world
   readonly #channels = new Map<string, FakeDataChannel>()
+  readonly #bandwidth = new Bandwidth()
+  #isCutForGood = false
   #openedAtMs = Number.POSITIVE_INFINITY
   #silentSinceMs: number | undefined
 
@@ -79,8 +82,12 @@ export class FakePeerConnection {
       const data = bytes.slice().buffer
       const arrive = () => peer.page.run(() => peer.#received(label, data))
 
+      if (this.#isCutForGood) {
+        return
+      }
+
       if (ordered) {
-        pipe.send(this.#latencyMs(), arrive)
+        pipe.send(this.#transmit(bytes.length) + this.#latencyMs(), arrive)
       } else if (this.#blockedUntilMs <= this.#world.nowMs) {
         this.#world.after(this.#latencyMs(), arrive)
       }
@@ -108,7 +115,10 @@ export class FakePeerConnection {
   }
 
   async addIceCandidate(): Promise<void> {}
-  setConfiguration(): void {}
+
+  setConfiguration({ iceServers }: { readonly iceServers?: unknown }): void {
+    this.iceServers = iceServers
+  }
 
   getConfiguration(): object {
     return {}
@@ -140,17 +150,19 @@ export class FakePeerConnection {
 
     this.page.stage.log?.(this.page.name, `  closes its direct connection to ${peer.page.name}`)
 
-    if (this.#cutUntilMs > this.#world.nowMs) {
+    if (this.#isCutForGood || this.#cutUntilMs > this.#world.nowMs) {
       peer.watch()
     } else {
       peer.page.after(this.#latencyMs(), () => peer.#setChannels('closed'))
     }
   }
 
-  /**
-   * Returns true if this connection to `other` has been open since `sinceMs`. A close in the
-   * current millisecond is ignored.
-   */
+  /** Drops everything from now on in both directions, while the pages' other connections work. */
+  cutForGood(): void {
+    this.#isCutForGood = true
+    ;(this.peer as FakePeerConnection).#isCutForGood = true
+  }
+
   /** Updates the connection state once a second until the peer responds again. */
   watch(): void {
     if (this.#silentSinceMs !== undefined || this.#openedAtMs > this.#world.nowMs) {
@@ -195,6 +207,13 @@ export class FakePeerConnection {
 
   get #blockedUntilMs(): number {
     return Math.max(this.#cutUntilMs, this.peer?.page.wakesAtMs ?? 0)
+  }
+
+  /** Returns how long it takes until these bytes have left. */
+  #transmit(bytes: number): number {
+    this.#bandwidth.bytesPerSecond = this.page.connectionBytesPerSecond
+    const limits = [this.#bandwidth, this.page.directUplink]
+    return Math.max(...limits.map((limit) => limit.transmit(bytes, this.#world.nowMs)))
   }
 
   #latencyMs(): number {
