@@ -132,6 +132,7 @@ const INTEGRATION = [
   // Pages, browser storage, calls and TURN.
   'core/identity/storage.browser',
   'core/page/page-size.browser',
+  'core/streams/large-files.browser',
   'core/webrtc/{relay,turn}.browser',
   'documents/documents.browser',
   'media/calls.browser',

@@ -15,6 +15,7 @@ export interface LinkReport {
   readonly roundTripMs: { readonly direct?: number; readonly relay?: number }
   readonly waitingMessages: number
   readonly unacknowledgedBytes: number
+  readonly extraConnections: number
   readonly streams: number
 }
 

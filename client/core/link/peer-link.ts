@@ -395,7 +395,14 @@ export class PeerLink implements Endpoint {
 
     const outcome = Promise.withResolvers<Outcome | 'timeout' | 'aborted'>()
     const gate = settings.shaper?.createGate(this, lane, options)
-    const message: OutgoingMessage = { ...options, lane, data, priority, gate, settle: outcome.resolve }
+    const message: OutgoingMessage = {
+      ...options,
+      lane,
+      data,
+      priority,
+      gate,
+      settle: outcome.resolve,
+    }
 
     this.#dispatch({ kind: 'send', message })
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {

@@ -1,6 +1,6 @@
 // Encrypts the chunks of an attachment, and links them in a hash chain:
 //
-//   chunk i   AES-256-GCM(key, nonce: i, associated data: label ‖ size, hash of chunk i + 1 ‖ bytes)
+//   chunk i  AES-256-GCM(key, nonce: i, associated data: label ‖ size, hash of chunk i + 1 ‖ bytes)
 //
 // The last chunk has zeros in place of a hash. The hash of the first chunk is in the file's
 // *reference*, which is the value that users share to give each other access to the file. GCM

@@ -28,8 +28,9 @@ const WINDOW_MESSAGES_MIN = 2
 const SHARED_WINDOW_MESSAGES = 4
 
 /**
- * Chromium's socket holds about this much, so a smaller window cannot overflow it while the receiver
- * is busy. Beside other connections, a window goes beyond that only as long as nothing queues up.
+ * Chromium's socket holds about this much, so a smaller window cannot overflow it while the
+ * receiver is busy. Beside other connections, a window goes beyond that only as long as nothing
+ * queues up.
  */
 export const SAFE_WINDOW_BYTES = 128 * KIB
 /** A message has met a queue if its round trip is this many times the shortest one. */

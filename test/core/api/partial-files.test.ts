@@ -4,8 +4,8 @@ import { expect, it } from 'vitest'
 import { FILE_REQUEST, PART_BYTES } from '../../../client/core/channels/files/offer.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import type { IncomingFile } from '../../../client/index.ts'
-import { decode } from '../../../protocol/core/base/codec.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { decode } from '../../../protocol/core/base/codec.ts'
 
 function receiver() {
   const rows = new Map<string, Uint8Array>()
@@ -99,8 +99,6 @@ it('deletes other files only for bytes that have arrived, and not for an announc
 it('applies the limit to concurrent downloads together', async () => {
   const { rows, receive, pretend } = receiver()
   pretend('other', 509)
-  await Promise.all(
-    ['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { sample: digit })),
-  )
+  await Promise.all(['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { sample: digit })))
   expect([rows.has('files/index/other'), rows.size]).toEqual([false, 6])
 })

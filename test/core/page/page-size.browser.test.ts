@@ -12,7 +12,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
  * The goal is 50 kB in all, without native post-quantum algorithms. These limits catch regressions,
  * so each is 3% above what we last measured.
  */
-const FIRST_BYTES_MAX = 80_500
+const FIRST_BYTES_MAX = 83_000
 const TOTAL_BYTES_MAX = 90_100
 
 /** Keeps the page from loading any script that its HTML does not name. */

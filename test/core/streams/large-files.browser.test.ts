@@ -89,7 +89,9 @@ it('files go both ways between Chromium and a Node peer, over one connection', a
   const received = new Promise<File>((resolve) =>
     files.on('file', (offer) => resolve(offer.accept())),
   )
-  expect(await page.evaluate(`app.sendFile(${LONG})`)).toBe(digestOf(await (await received).bytes()))
+  expect(await page.evaluate(`app.sendFile(${LONG})`)).toBe(
+    digestOf(await (await received).bytes()),
+  )
 
   const bytes = randomBytes(8_000_000)
   await files.sendFile(new Blob([bytes]), { to: room.peers[0]! })

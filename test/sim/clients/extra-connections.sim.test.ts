@@ -26,7 +26,9 @@ beforeEach(() => {
 })
 afterEach(() => expect(scene.problems).toEqual([]))
 
-/** Gives the member's direct connections a round trip of 60 ms, and a rate that packet loss sets. */
+/**
+ * Gives the member's direct connections a round trip of 60 ms, and a rate that packet loss sets.
+ */
 function makeDistant({ page }: Member): void {
   page.latencyMs = () => 60
   page.connectionBytesPerSecond = LOSSY_BYTES_PER_SECOND
@@ -200,7 +202,7 @@ describe('extra connections', () => {
     members.forEach(makeDistant)
 
     const [ada, ...others] = members as [Member, ...Member[]]
-    const transfers = []
+    const transfers: Awaited<ReturnType<typeof send>>[] = []
     for (const other of others) {
       transfers.push(await send(ada, other, 2 * MB))
     }

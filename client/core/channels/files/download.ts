@@ -135,7 +135,9 @@ export class Download {
     }
   }
 
-  /** Keeps the next range of our beginning if the sender has the same, and asks for what follows. */
+  /**
+   * Keeps the next range of our beginning if the sender has the same, and asks for what follows.
+   */
   async #compareNextRange(): Promise<void> {
     const range = this.#nextRange
     const hashes = [hashRange(this.#beginning.contents, range), this.#readHash()] as const
