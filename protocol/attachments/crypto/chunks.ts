@@ -55,15 +55,15 @@ export class ChunkCipher {
 
   /** `hash` is the one that the chain expects. Returns undefined if this is any other chunk. */
   async open(index: number, { sealed, hash }: SealedChunk): Promise<OpenedChunk | undefined> {
-    const isExpected =
-      sealed.length === sealedLength(this.#size, index) &&
-      equalBytes(await this.#hash.sha256(sealed), hash)
-    if (!isExpected) {
+    if (sealed.length !== sealedLength(this.#size, index)) {
       return undefined
     }
 
-    const plaintext = await this.#key.open(chunkNonce(index), this.#associatedData, sealed)
-    if (plaintext === undefined) {
+    const [actualHash, plaintext] = await Promise.all([
+      this.#hash.sha256(sealed),
+      this.#key.open(chunkNonce(index), this.#associatedData, sealed),
+    ])
+    if (plaintext === undefined || !equalBytes(actualHash, hash)) {
       return undefined
     }
 

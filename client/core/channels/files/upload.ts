@@ -157,12 +157,12 @@ export class Upload {
     const write = (position: number, bytes: Uint8Array) => {
       this.#progressAtMs = nowMs()
       this.#onProgress(position / file.size)
-      return wait(writer.write(bytes))
+      return writer.write(bytes)
     }
 
     let { start, end } = request
     while (start < end) {
-      await write(start, await hashRange(file, { start, end }))
+      await wait(write(start, await hashRange(file, { start, end })))
       ;({ start, end } = await wait(readRequest(stream, file.size)))
     }
 
@@ -177,7 +177,7 @@ export class Upload {
 
     let bytes = await readAt(start)
     for (let position = start; position < file.size; position += READ_BYTES) {
-      ;[bytes] = await Promise.all([readAt(position + READ_BYTES), writeAt(position, bytes)])
+      ;[bytes] = await Promise.all([readAt(position + READ_BYTES), wait(writeAt(position, bytes))])
     }
 
     this.#progressAtMs = nowMs()
