@@ -25,7 +25,7 @@ const MEMORY_MS = 1_000
 /** One message can be on its way while we wait for the acknowledgement of another. */
 const WINDOW_MESSAGES_MIN = 2
 /** Beside other connections, messages are kept so short that this many fit into a window. */
-const SHARED_WINDOW_MESSAGES = 4
+const SHARED_WINDOW_MESSAGES = 3
 
 /**
  * Chromium's socket holds about this much, so a smaller window cannot overflow it while the
