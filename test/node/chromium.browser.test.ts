@@ -1,10 +1,12 @@
 // Tests Node peers and real Chromium pages in the same room.
 
+import { createHash, randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { PageClient } from '../support/page-client.ts'
+import { pageScript } from '../support/page-script.ts'
 import { areDirect, openNode, transportsOf } from './peers.ts'
 
 let browser: TestBrowser
@@ -39,6 +41,29 @@ it.each(['Node', 'the page'])(
     await expect.poll(() => transportsOf(node)).toEqual([])
   },
 )
+
+it('exchanges large files with Chromium, and declines its extra connections', async () => {
+  const digestOf = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest().join()
+  const [node, page, name] = [await openNode(edge.url), await browser.page(), newRoom()]
+  const room = await node.room(name).ready
+  const files = room.channel('files')
+
+  const script = await pageScript('app', `export * from './test/core/streams/file-page.ts'`)
+  const pageState = () => expect.poll(() => page.evaluate('app.state()'), { timeout: 30_000 })
+  await page.evaluate(`${script}; app.join('${edge.url}', '${name}')`)
+  await pageState().toMatchObject({ via: 'direct' })
+
+  const received = new Promise<File>((resolve) =>
+    files.on('file', (offer) => resolve(offer.accept())),
+  )
+  const sentDigest = await page.evaluate('app.sendFile(128)')
+  expect(digestOf(await (await received).bytes())).toBe(sentDigest)
+
+  const bytes = randomBytes(8_000_000)
+  await files.sendFile(new Blob([bytes]), { to: room.peers[0]! })
+  expect(await page.evaluate('app.received()')).toBe(digestOf(bytes))
+  await pageState().toMatchObject({ via: 'direct', extraConnectionsMax: 0, open: 1 })
+})
 
 it('reaches Chromium through the relay when WebRTC is off, and reports why', async () => {
   const [node, page, name] = [

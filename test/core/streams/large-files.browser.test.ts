@@ -1,8 +1,6 @@
-// Tests large files over several real connections, between browsers and with a Node peer.
+// Tests large files over several real connections between browsers.
 
-import { createHash, randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { openNode } from '../../node/peers.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
 import { firefoxPage } from '../../support/firefox.ts'
@@ -34,7 +32,8 @@ afterAll(async () => {
 
 const stateOf = (page: ScriptedPage) => expect.poll(() => page.evaluate('app.state()'), PATIENTLY)
 
-async function meet<Page extends ScriptedPage>(pages: Page[], room = newRoom()) {
+async function meet<Page extends ScriptedPage>(pages: Page[]) {
+  const room = newRoom()
   for (const page of pages) {
     await page.evaluate(`${script}; app.join('${edge.url}', '${room}')`)
   }
@@ -77,26 +76,6 @@ it('files go both ways between Chromium and Firefox', WITH_FIREFOX, async () => 
     await expectIntact(from, to, LONG)
     await stateOf(from).toMatchObject({ extraConnectionsMax: 3, open: 1, failures: null })
   }
-})
-
-it('files go both ways between Chromium and a Node peer, over one connection', async () => {
-  const digestOf = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest().join()
-  const name = newRoom()
-  const room = await (await openNode(edge.url)).room(name).ready
-  const [page] = await meet([await browser.page()], name)
-
-  const files = room.channel('files')
-  const received = new Promise<File>((resolve) =>
-    files.on('file', (offer) => resolve(offer.accept())),
-  )
-  expect(await page.evaluate(`app.sendFile(${LONG})`)).toBe(
-    digestOf(await (await received).bytes()),
-  )
-
-  const bytes = randomBytes(8_000_000)
-  await files.sendFile(new Blob([bytes]), { to: room.peers[0]! })
-  expect(await page.evaluate('app.received()')).toBe(digestOf(bytes))
-  await stateOf(page).toMatchObject({ via: 'direct', extraConnectionsMax: 0, open: 1 })
 })
 
 it('a tab that has sent 100 large files holds no more connections than before', async () => {
