@@ -63,8 +63,11 @@ it('a banned peer that joins a room before the room learns of the ban is removed
   await using edge = await start()
   const mallory = await peerOf(edge)
   await ban(edge, mallory.id)
-  const room = await mallory.room('lobby').ready
+
+  // The removal can arrive before the room is ready, so the test must not wait for that.
+  const room = mallory.room('lobby')
   await expect.poll(() => room.state).toBe('closed')
+  expect(room.error).toMatchObject({ code: 'not-allowed' })
   await expect(mallory.room('lobby').ready).rejects.toMatchObject({ code: 'not-allowed' })
 })
 
