@@ -127,9 +127,10 @@ describe('a link', () => {
     const size = 500_000
 
     // A real Blob would be read outside virtual time.
-    const file = Object.assign(new Blob([new Uint8Array(size)]), {
+    const bytes = new Uint8Array(size)
+    const file = Object.assign(new Blob([bytes]), {
       slice: (start = 0, end = size) => ({
-        arrayBuffer: async () => new ArrayBuffer(Math.min(end, size) - start),
+        arrayBuffer: async () => bytes.slice(start, end).buffer,
       }),
     })
 
