@@ -11,7 +11,7 @@ import {
   isAddressAllowed,
   parseAddressList,
   parseIpAddress,
-} from '../protocol/core/edge/settings/address-list.ts'
+} from '../protocol/core/edge/settings/filter-lists.ts'
 
 /** One subscriber may have a whole /48 of IPv6 addresses, so we ignore the remaining bits. */
 const IPV6_IGNORED_BITS = 80n

@@ -3,7 +3,7 @@
 
 import { turnFinding } from '../client/core/doctor/udp-checks.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
-import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
+import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn.ts'
 import { CommandError } from './command-error.ts'
 import { findAuthSetting, productionSettings } from './open-edge.ts'
 import { testTurn } from './turn.ts'

@@ -69,7 +69,7 @@ EdgeObject.features.push(...Object.values(objectFeatures))`
 
 const featureSource = (name: string) => `${objectsSource(name)}
 import * as features from 'part:${name}:${WORKER_FEATURES}'
-import { exportedFeatures } from './workers/core/exported-features.ts'
+import { exportedFeatures } from './workers/core/middleware/enabled.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
 
 const edgeSource = (list: string) => `import { edgeWith } from './workers/mounted-edge.ts'

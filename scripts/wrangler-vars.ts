@@ -5,7 +5,7 @@ import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
-} from '../protocol/core/edge/settings/address-list.ts'
+} from '../protocol/core/edge/settings/filter-lists.ts'
 import {
   findSettingProblems,
   type SettingTable,

@@ -8,7 +8,7 @@
 //
 // It also drops the connections of refused WebSockets, which workerd would keep open.
 
-import { isAddressAllowed, parseAddressList } from '../protocol/core/edge/settings/address-list.ts'
+import { isAddressAllowed, parseAddressList } from '../protocol/core/edge/settings/filter-lists.ts'
 import { getRefusedSocket } from './core/refusal.ts'
 
 /** `env` has the type `never`, so that a handler with any type of environment fits. */

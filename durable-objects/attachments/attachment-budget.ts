@@ -26,7 +26,7 @@ import {
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
+import { chargedNetwork } from '../../protocol/core/edge/budget/budget.ts'
 import {
   readScales,
   type ScaleSettings,

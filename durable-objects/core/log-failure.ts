@@ -5,7 +5,7 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
-import { LOG_LINES_BURST, LOG_LINES_PER_SECOND } from '../../protocol/core/edge/trace/limits.ts'
+import { LOG_LINES_BURST, LOG_LINES_PER_SECOND } from '../../protocol/core/edge/trace.ts'
 
 const RATE = { perSecond: LOG_LINES_PER_SECOND, burst: LOG_LINES_BURST }
 /** Some problems name an object, so there is no fixed number of them. */

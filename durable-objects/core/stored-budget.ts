@@ -6,12 +6,12 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
-import type {
-  BudgetService,
-  BudgetStatus,
-  BudgetUsage,
+import {
+  type BudgetService,
+  type BudgetStatus,
+  type BudgetUsage,
+  chargedNetwork,
 } from '../../protocol/core/edge/budget/budget.ts'
-import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
 import {
   readScales,
   type ScaleSettings,

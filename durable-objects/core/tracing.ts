@@ -3,12 +3,13 @@
 
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
-import { exportRequest, type Span } from '../../protocol/core/edge/trace/otlp.ts'
 import {
+  exportRequest,
   newSpanId,
   parseTraceparent,
+  type Span,
   TRACE_HEADER,
-} from '../../protocol/core/edge/trace/trace-context.ts'
+} from '../../protocol/core/edge/trace.ts'
 import { logFailure } from './log-failure.ts'
 import { postJson } from './post-json.ts'
 

@@ -1,7 +1,7 @@
 // Turns the spans that clients report to their room into spans for the trace collector.
 
 import { toHex } from '../../protocol/core/base/encoding.ts'
-import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
+import type { Span } from '../../protocol/core/edge/trace.ts'
 import type { ReportedSpan } from '../../protocol/monitoring/telemetry.ts'
 import type { ObservedRoom } from '../core/feature.ts'
 import { exportSpans, type TraceSettings } from '../core/tracing.ts'

@@ -20,7 +20,7 @@ import {
   parseTurnServers,
 } from '../../protocol/core/edge/bootstrap.ts'
 import { parseEdges } from '../../protocol/core/edge/settings/edge-list.ts'
-import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
+import { parseTraceparent } from '../../protocol/core/edge/trace.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { CREDENTIALS } from '../../protocol/core/identity/credentials.ts'
 import { CARD, LINK_FRAME, PACKET } from '../../protocol/core/link/frames.ts'
@@ -71,7 +71,7 @@ export const decoders: Decoders = {
   },
   'protocol/core/channels/messages.ts': { decodeMessage, isForAllEndpoints, readSentAtMs },
   'protocol/core/edge/settings/edge-list.ts': { parseEdges: ofJson(parseEdges) },
-  'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
+  'protocol/core/edge/trace.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
   'protocol/core/identity/credentials.ts': { credentials: ofCodec(CREDENTIALS) },
   'protocol/core/link/frames.ts': {

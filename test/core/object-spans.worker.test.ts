@@ -3,8 +3,7 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { logFailure } from '../../durable-objects/core/log-failure.ts'
 import { exportSpans, tracedFetch } from '../../durable-objects/core/tracing.ts'
-import { LOG_LINES_BURST } from '../../protocol/core/edge/trace/limits.ts'
-import { TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
+import { LOG_LINES_BURST, TRACE_HEADER } from '../../protocol/core/edge/trace.ts'
 
 const OTLP_ERROR = '"code":2'
 

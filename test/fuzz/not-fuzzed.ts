@@ -71,9 +71,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   "It reads the operator's settings or the application's arguments.": [
     'client/users/recovery-phrase.ts',
     'protocol/core/edge/budget/limits.ts#readScales',
-    'protocol/core/edge/settings/address-list.ts',
-    'protocol/core/edge/settings/filter-lists.ts#parseFilterList',
-    'protocol/core/edge/settings/filter-lists.ts#parseOrigins',
+    'protocol/core/edge/settings/filter-lists.ts',
     'protocol/core/edge/settings/setting-types.ts',
     'protocol/core/identity/peer-id-codec.ts#parsePeerId',
     'protocol/dht/sites.ts#readSites',

@@ -6,8 +6,10 @@ import { getFeatureHost } from '../../client/core/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
-import { EPHEMERAL_PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
-import { CHALLENGE_TRIES_MAX } from '../../protocol/core/admission/replay-cache.ts'
+import {
+  CHALLENGE_TRIES_MAX,
+  EPHEMERAL_PASS_REQUEST_BYTES,
+} from '../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

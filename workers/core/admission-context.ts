@@ -1,25 +1,21 @@
-// The keys and state that the Worker needs to issue and check passes. A *pass* is the credential
-// that a peer gets by signing a challenge from the edge, and solving a proof of work if the
-// challenge demands one.
-//
-// The *ring* holds the keys of the current and the previous secret. Deriving them takes several
-// hashes, so they are cached until the secrets change.
+// What the Worker derives from the edge's secret: the keys and state with which it issues and
+// checks passes, and keyed hashes. Deriving the key ring takes several hashes, so it is cached
+// until the secrets change.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import {
   CALM_PASSES_PER_SECOND,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../protocol/core/admission/limits.ts'
-import type { PassIssuer } from '../../protocol/core/admission/pass-issuer.ts'
-import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
+import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
+import { keyRing, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
-import { ReplayCache } from '../../protocol/core/admission/replay-cache.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type AdmissionSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { Misconfigured } from './errors.ts'
 import type { Env } from './feature.ts'
+import { Misconfigured } from './refusal.ts'
 import { settings } from './settings/settings.ts'
 
 export interface AdmissionContext extends PassIssuer {
@@ -99,4 +95,16 @@ async function nativeSuite(): Promise<AdmissionSuite> {
       { cause },
     )
   }
+}
+
+/** This one caches a single HMAC key, because `keyedHash` uses only the current secret. */
+const secretHash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
+
+/**
+ * Hashes text under the edge's secret, so nobody outside the edge can compute or predict the
+ * result. The text must start with its purpose, so that hashes for different uses never collide.
+ */
+export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
+  const secret = await passSecret(env)
+  return secretHash.hmac(utf8(secret), utf8(`waypost/1 ${text}`))
 }

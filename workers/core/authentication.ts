@@ -1,9 +1,6 @@
-// Authenticates a peer by checking the *pass* that its request presents, which is a temporary
-// credential that confirms that the caller owns a peer id. access/route-access.ts calls this for
-// every route that needs a pass, and admission.ts issues the passes.
-//
-// A client gets its pass with a *pass request*, which is its signed answer to a challenge. When it
-// joins a room, a new client may send that request in place of a pass, and we issue the pass here.
+// Authenticates a peer by checking the pass that its request presents. access/route-access.ts calls
+// this for every route that needs a pass. When it joins a room, a new client may send a pass
+// request in place of a pass, and then gets its pass here.
 //
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser
 // histories.
@@ -19,7 +16,9 @@ import {
 } from '../../protocol/core/admission/pass-issuer.ts'
 import { roomSocketBinding } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   offeredJoin,
   offeredPass,
@@ -27,12 +26,12 @@ import {
   offersWaypost,
 } from '../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from './access/authorization.ts'
-import { issuePass, passChallenge } from './admission.ts'
+import { BEARER, readBearer, readPeerCredentials } from './access/credentials.ts'
 import { getKeyRing, hash } from './admission-context.ts'
-import { BEARER, readBearer } from './bearer.ts'
-import type { EdgeContext } from './feature.ts'
+import type { EdgeContext, Env } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
 import type { RequestRefusal } from './refusal.ts'
+import { issuePass, passChallenge } from './routes/passes.ts'
 
 /**
  * An authenticated peer and the access token that it presented. The token has not been verified
@@ -228,4 +227,27 @@ function passRefusal(code: PassErrorCode): RequestRefusal {
   }
 
   return { status: 401, code, message: PASS_ERROR_MESSAGES[code], ...BEARER }
+}
+
+/**
+ * Returns the peer's network and id if the request carries a valid pass. The defences against
+ * floods use this to spare known peers, before the request has been routed.
+ */
+export async function findPassHolder(request: Request, env: Env): Promise<string | undefined> {
+  const credentials = readPeerCredentials(request)
+  if (credentials === undefined) {
+    return undefined
+  }
+
+  const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
+  const ring = await getKeyRing(env)
+  const pass = await checkPass(
+    hash,
+    ring,
+    splitCredentials(credentials).pass,
+    { network },
+    Date.now(),
+  )
+
+  return isAdmissionRefusal(pass) ? undefined : `${network}/${peerIdText(pass.subject)}`
 }

@@ -6,8 +6,8 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYER_ACCOUNTS } from '../../protocol/core/edge/budget/limits.ts'
 import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
+import { keyedHash } from './admission-context.ts'
 import type { EdgeContext, Env } from './feature.ts'
-import { keyedHash } from './keyed-hash.ts'
 import { logFailure } from './metrics/log.ts'
 import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
 
@@ -28,8 +28,8 @@ export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promis
 }
 
 /**
- * Returns the account of the client's address. A request
- * that is exempt from rate limits, as in development, has no account, and its payer is `local`.
+ * Returns the account of the client's address. A request that is exempt from rate limits, as in
+ * development, has no account, and its payer is `local`.
  */
 export async function getAddressPayer(request: Request, env: Env): Promise<Payer> {
   const address = addressToLimit(request, env)

@@ -9,10 +9,8 @@ import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { findSettingProblems, memoized } from '../../protocol/core/edge/settings/setting-types.ts'
-import { markLocal } from './access/local-requests.ts'
-import { completeAudit } from './audit.ts'
-import { errorResponse, refuseUnrouted } from './error-responses.ts'
-import { missingBindingAdvice } from './exported-features.ts'
+import { markLocal } from './access/credentials.ts'
+import { completeAudit } from './admin-token.ts'
 import type {
   Authorize,
   EdgeContext,
@@ -23,16 +21,20 @@ import type {
   Route,
 } from './feature.ts'
 import { firstRefusal } from './feature-hooks.ts'
-import { ensureIsolateStarted } from './metrics/isolate.ts'
-import { getRoutePattern, meterRequests } from './metrics/middleware.ts'
-import { refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
+import { ensureIsolateStarted } from './metrics/counters.ts'
+import {
+  missingBindingAdvice,
+  refuseDisabled,
+  refuseUnlistedNetwork,
+} from './middleware/enabled.ts'
 import { shedEarly, shedLoad } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
 import { checkRequest } from './middleware/request-filter.ts'
-import { responseHeaders } from './middleware/response-headers.ts'
 import { isUpgrade, refuse, setRefusalStyle } from './refusal.ts'
-import { checkRoute } from './route-checks.ts'
+import { errorResponse, refuseUnrouted, responseHeaders } from './responses.ts'
+import { getRoutePattern, meterRequests } from './routes/metrics.ts'
 import { settings, turnProblem } from './settings/settings.ts'
+import { checkRoute } from './validation.ts'
 import { type EdgeWorker, isRehearsal, warmUp } from './warm-up.ts'
 
 /** The checks that every request must pass, cheapest first. The first refusal ends the request. */

@@ -1,11 +1,12 @@
-// The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the health and
-// metrics routes.
+// The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the routes for
+// operators.
 
-import { auditRoute } from './audit.ts'
-import type { EdgeFeature } from './feature.ts'
+import type { BudgetService } from '../../protocol/core/edge/budget/budget.ts'
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
+import { auditRoute } from './admin-token.ts'
+import type { EdgeFeature, Route } from './feature.ts'
 import { openApiDocument } from './openapi.ts'
 import { bootstrapRoute } from './routes/bootstrap.ts'
-import { budgetRoute } from './routes/budget.ts'
 import { healthRoute } from './routes/health.ts'
 import { metricsRoutes } from './routes/metrics.ts'
 import { passRoutes } from './routes/passes.ts'
@@ -14,6 +15,30 @@ import { turnRoutes } from './routes/turn.ts'
 import * as s from './schema.ts'
 import { SETTINGS } from './settings/settings.ts'
 import { tunnelRoutes } from './tunnel/routes.ts'
+import { getBody } from './validation.ts'
+
+const Stored = s.object({ storedBytes: s.count })
+
+/** The ledger's total of stored bytes is an estimate, and tends to be too high. */
+const budgetRoute: Route = {
+  summary: 'Lower the total of stored bytes that the budget of a network counts',
+  access: 'admin',
+  priority: 'critical',
+  query: { network: s.networkName },
+  body: s.json(
+    'The number of bytes that are actually stored. A number above the current total has no effect',
+    Stored,
+  ),
+  bytesMax: 256,
+  responses: { 200: s.json('The new total', Stored) },
+  async handler(c) {
+    const budget = serviceClient<BudgetService>(c.env, 'budget')
+    const actual = getBody(c, Stored)
+
+    const storedBytes = await budget.lowerStoredBytes(c.get('network'), actual.storedBytes)
+    return c.json({ storedBytes })
+  },
+}
 
 const OPENAPI_HEADERS = {
   'Content-Type': 'application/json',

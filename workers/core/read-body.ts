@@ -1,12 +1,20 @@
 // Reads a request's body into memory, within limits on its size and on how long it takes to arrive.
-// validation.ts calls this for every route that declares a body.
+// Slow senders must not fill up the isolate's limit on requests in flight
+// (middleware/load-shedding.ts), so they have limits of their own.
 
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
+import {
+  bodyDeadlineMs,
+  PROMPT_BODY_MS,
+  SlowBodies,
+} from '../../protocol/core/edge/rate-limit/load-shedder.ts'
 import type { EdgeContext } from './feature.ts'
-import { awaitBody } from './middleware/await-body.ts'
+import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
+import { addInFlight, removeInFlight, shedder } from './middleware/load-shedding.ts'
 import { refuse } from './refusal.ts'
 
 /**
@@ -78,4 +86,72 @@ function toLargeChunkStream(reader: WorkerdReader): ByteStream {
   }
 
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
+}
+
+// ---- slow bodies --------------------------------------------------------------------------------
+
+const SLOW_RETRY_MS = 5_000
+
+/** Shared by all requests of this isolate. */
+const slowBodies = new SlowBodies()
+
+/**
+ * Waits for a body of up to `bytes` bytes, or returns a refusal. The sender decides how long that
+ * takes, so the request gives up its place among those in flight until the body has arrived.
+ */
+async function awaitBody<Body>(
+  c: EdgeContext,
+  pendingBody: Promise<Body>,
+  bytes: number,
+): Promise<Body | Response> {
+  // The application's own server is never counted as in flight, and is exempt here too.
+  const wasInFlight = removeInFlight(c)
+  if (!wasInFlight) {
+    return pendingBody
+  }
+
+  // Most bodies arrive at once. Only the others count against the limits on slow uploads.
+  const isPrompt = await arrivesWithin(pendingBody, PROMPT_BODY_MS)
+  const body = isPrompt ? await pendingBody : await awaitSlowBody(c, pendingBody, bytes)
+  if (body instanceof Response) {
+    return body
+  }
+
+  const refusal = addInFlight(c)
+  return refusal ?? body
+}
+
+function arrivesWithin(pendingBody: Promise<unknown>, timeoutMs: number): Promise<boolean> {
+  const arrival = pendingBody.then(() => true)
+  return withDeadline(arrival, timeoutMs, () => false)
+}
+
+/** Limits the number of slow uploads, and gives each a deadline that depends on its size. */
+async function awaitSlowBody<Body>(
+  c: EdgeContext,
+  pendingBody: Promise<Body>,
+  bytes: number,
+): Promise<Body | Response> {
+  const address = addressToLimit(c.req.raw, c.env)
+  if (address === undefined) {
+    return pendingBody
+  }
+
+  const nowMs = Date.now()
+  const deadlineMs = bodyDeadlineMs(bytes)
+  const slowBody = { address: splitSubnet(address).range, untilMs: nowMs + deadlineMs }
+  if (!slowBodies.add(slowBody, nowMs)) {
+    shedder.noteShed('slow-bodies', nowMs)
+    return refuse(c, 429, 'rate-limited', 'too many slow uploads are in progress', {
+      retryAfterMs: SLOW_RETRY_MS,
+    })
+  }
+
+  try {
+    return await withDeadline(pendingBody, deadlineMs, () =>
+      refuse(c, 408, 'timeout', `the request's body did not arrive within ${deadlineMs} ms`),
+    )
+  } finally {
+    slowBodies.remove(slowBody)
+  }
 }

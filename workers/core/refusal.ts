@@ -190,3 +190,23 @@ export function refuseUpgrade(
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
 export const getRefusedUpgradeCode = (response: Response) => refusedUpgrades.get(response)?.code
 export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server
+
+// ---- errors that refuse a request ---------------------------------------------------------------
+
+// Any code in the Worker may throw these, and responses.ts turns them into responses.
+
+/** Thrown when the edge cannot work until its operator changes the configuration. */
+export class Misconfigured extends Error {
+  override readonly name = 'Misconfigured'
+}
+
+/** Thrown when a Durable Object times out, or when its circuit breaker is open. */
+export class Unavailable extends Error {
+  override readonly name = 'Unavailable'
+  readonly retryAfterMs: number
+
+  constructor(message: string, retryAfterMs: number) {
+    super(message)
+    this.retryAfterMs = retryAfterMs
+  }
+}

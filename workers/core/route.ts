@@ -1,9 +1,6 @@
 // How a feature declares a route: who may call it, what it takes, and what it returns. The Worker
 // checks each request against the declaration, and generates /openapi.json from it. `Context` is
 // the request's context, which feature.ts defines and fills in here.
-//
-// A *pass* is the credential that proves a peer's id. An *open* edge admits every peer, and a
-// *closed* one only the users whom the application authorizes.
 
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { RefusalStyle } from './refusal.ts'

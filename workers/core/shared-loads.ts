@@ -3,7 +3,7 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { Unavailable } from './errors.ts'
+import { Unavailable } from './refusal.ts'
 
 /**
  * Maximum time that a request waits for a value that another request is loading. It polls every

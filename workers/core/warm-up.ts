@@ -23,12 +23,12 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { issuePass } from './admission.ts'
 import { getKeyRing, hash } from './admission-context.ts'
 import type { EdgeContext, EdgeFeature, EdgeHonoEnv, Env } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
-import { resetCountersAndBreakers } from './metrics/breakers.ts'
 import { logFailure } from './metrics/log.ts'
+import { resetCountersAndBreakers } from './metrics/object-calls.ts'
+import { issuePass } from './routes/passes.ts'
 import { settingsIfValid } from './settings/settings.ts'
 
 export interface EdgeWorker {
@@ -128,9 +128,9 @@ async function rehearseJoin(worker: EdgeWorker, features: readonly EdgeFeature[]
 }
 
 /**
- * A new visitor's join includes a request for a pass, the credential that proves its peer id. We
- * rehearse both forms of that request, for ephemeral and for persistent identities. Each consists
- * of a valid challenge and zeros, which takes it as far as the last check, that of its signature.
+ * A new visitor's join includes a request for a pass. We rehearse both forms of that request, for
+ * ephemeral and for persistent identities. Each consists of a valid challenge and zeros, which
+ * takes it as far as the last check, that of its signature.
  */
 async function rehearsePassRequest(
   c: EdgeContext,

@@ -8,18 +8,18 @@ import {
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
-import { proofOfWorkAudience } from '../core/admission.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
+import { proofOfWorkAudience } from '../core/routes/passes.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import type { MailboxStub } from './mailbox-objects.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
+  type MailboxStub,
   refuseUnknownDevice,
   tagListing,
 } from './mailbox-objects.ts'

@@ -19,17 +19,21 @@ import {
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
-import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag, addressToLimit } from '../core/middleware/client-address.ts'
 import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
+import { proofOfWorkAudience } from '../core/routes/passes.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import type { MailboxStub } from './mailbox-objects.ts'
-import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './mailbox-objects.ts'
+import {
+  findDeviceMailbox,
+  getOwner,
+  type MailboxStub,
+  refuseUnknownDevice,
+} from './mailbox-objects.ts'
 
 const DrawnPrekeys = s.object(
   {

@@ -1,12 +1,12 @@
 // The routes that report a network's health, and what waits in its clients and mailboxes.
 
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
-import { chargedNetwork } from '../../protocol/core/edge/budget/charged-network.ts'
+import { chargedNetwork } from '../../protocol/core/edge/budget/budget.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/put-request.ts'
 import { HEALTH_STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { checkBudgetCached } from '../core/routes/health-checks.ts'
+import { checkBudgetCached } from '../core/routes/health.ts'
 import * as s from '../core/schema.ts'
 import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 

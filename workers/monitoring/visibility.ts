@@ -4,9 +4,13 @@
 // An edge that requires access tokens from its users is *closed*. There, the routes' access check
 // refuses callers that may not see the peers before these functions run.
 
-import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
-import { recordAdminRequest } from '../core/audit.ts'
-import { readBearer } from '../core/bearer.ts'
+import { readBearer } from '../core/access/credentials.ts'
+import {
+  isAdminToken,
+  isViewOpen,
+  recordAdminRequest,
+  refuseUnlessAdmin,
+} from '../core/admin-token.ts'
 import type { EdgeContext } from '../core/feature.ts'
 
 export const WHO_SEES = [

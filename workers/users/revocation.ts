@@ -7,8 +7,8 @@
 
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
 import type { LoginId } from '../../protocol/users/logins.ts'
-import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
+import { Unavailable } from '../core/refusal.ts'
 import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
 import { refillReserveAndUnban } from './recovery-reserve.ts'
 

@@ -3,12 +3,12 @@
 // class makes its requests, and reads the long streaming response that carries the edge's events.
 
 import { BROKEN, GOODBYE, isOpenedEvent } from '../../../protocol/core/edge/tunnel/events.ts'
-import { TunnelMachine } from '../../../protocol/core/edge/tunnel/machine.ts'
-import type {
-  PostEffect,
-  TunnelEffect,
-  TunnelInput,
-} from '../../../protocol/core/edge/tunnel/types.ts'
+import {
+  type PostEffect,
+  type TunnelEffect,
+  type TunnelInput,
+  TunnelMachine,
+} from '../../../protocol/core/edge/tunnel/machine.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/page-events.ts'

@@ -19,7 +19,7 @@ import {
   TURN_REPLACE_FRACTION,
   TURN_RETRY_MAX_MS,
   TURN_RETRY_MS,
-} from '../../../protocol/core/edge/turn/limits.ts'
+} from '../../../protocol/core/edge/turn.ts'
 import { leaseClockMs } from '../base/clock.ts'
 import type { TurnStatus } from '../base/status-report.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'

@@ -1,6 +1,6 @@
 // The settings and shared limits of the attack detector and the connection cap.
 
-import { parseAddressList } from '../../core/edge/settings/address-list.ts'
+import { parseAddressList } from '../../core/edge/settings/filter-lists.ts'
 import { integer, oneOf, text } from '../../core/edge/settings/setting-types.ts'
 
 /**

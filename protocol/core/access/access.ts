@@ -1,8 +1,8 @@
 // Describes what an application allows a user to do, and checks requests against those permissions.
 //
-// A *closed* edge admits only the users whom the application has authorized. It gets each user's
-// `Access` from their token, or from the application's `authorize` hook. `accessProblem` validates
-// that object, and `findDenial` compares it with what a request wants to do.
+// A closed edge gets each user's `Access` from their token, or from the application's `authorize`
+// hook. `accessProblem` validates that object, and `findDenial` compares it with what a request
+// wants to do.
 
 import type { DeclaredClaims } from '../base/declarations.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../base/names.ts'
@@ -276,7 +276,7 @@ export interface AccessRequest {
 }
 
 /**
- * A shared document's *scope* is this prefix followed by its id. Access checks and tokens use the
+ * A shared document's scope is this prefix followed by its id. Access checks and tokens use the
  * scope where a room would use its name. The name of the hidden room in which the document's
  * members meet starts with the scope too, so one decision covers both.
  */

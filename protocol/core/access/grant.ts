@@ -1,8 +1,8 @@
 // The types with which the edge closes the sockets of a user whose access has been revoked.
 //
 // A socket stays open while its lease is valid (lease.ts), which is enough when a token merely
-// expires. A revocation must take effect sooner. Each socket therefore remembers its *grant*, and
-// the objects that hold the user's sockets check those grants again. Decision 13 has the details.
+// expires. A revocation must take effect sooner. Each socket therefore remembers its grant, and the
+// objects that hold the user's sockets check those grants again. Decision 13 has the details.
 
 /** The token with which a user's socket was admitted, reduced to what a revocation depends on. */
 export interface Grant {

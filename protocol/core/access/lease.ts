@@ -1,6 +1,5 @@
-// A *lease* is a time-limited permission to keep a socket open on a closed edge, which is one that
-// requires users to log in. A socket can outlive the access with which it was opened, so the client
-// must keep renewing its lease.
+// On a closed edge, a socket can outlive the access with which it was opened, so the client must
+// keep renewing its lease.
 //
 // The Worker creates a lease after checking the user's access, and passes it in a header to the
 // Durable Object that holds the socket. This file defines the lease, its lifetime and that header.

@@ -4,9 +4,9 @@
 // The page posts a `LoginRequest` as JSON. The response is a `LoginGrant`, status 204 after signing
 // out, or an error status with a `LoginRefusal` or a `LoginFailure`.
 //
-// A user's *identity* is the set of keys that all of their devices derive from one *secret*. The
-// action `replace` gives the user a new identity. `add-user` publishes the keys of another user who
-// has never logged in, so that the page can reach them.
+// All of a user's devices derive the identity's keys from one secret. The action `replace` gives
+// the user a new identity. `add-user` publishes the keys of another user who has never logged in,
+// so that the page can reach them.
 
 import type { Access } from './access.ts'
 

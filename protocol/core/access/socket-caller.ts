@@ -1,9 +1,6 @@
 // The Worker admits a socket, but a Durable Object then holds it and must know who its client is.
 // The Worker therefore adds that information to the URL which it forwards (`setSocketCaller`), and
 // the object reads it from there (`getSocketCaller`).
-//
-// A *client of another library* is one that connects through a compatibility route, such as the one
-// for partyserver's clients, instead of using Waypost's own client.
 
 import { type Payer, type StoredPayer, toStoredPayer } from '../edge/budget/payer.ts'
 import type { Grant } from './grant.ts'

@@ -1,6 +1,6 @@
-// The challenge that a client must answer to get a pass, which is its ticket for the edge. The edge
-// authenticates its challenges with a MAC, so it does not have to store them. A challenge is valid
-// for one *resource*, which is a hash of its target, such as the network or the mailbox.
+// The challenge that a client must answer to get a pass. The edge authenticates its challenges with
+// a MAC, so it does not have to store them. A challenge is valid for one resource, such as a
+// network or a mailbox.
 //
 //   field      bytes
 //   time       4       in seconds; it also selects the daily key of the MAC
@@ -10,7 +10,7 @@
 //   reserved   1       zero
 //   salt       4       random
 //   tag        4       the start of the resource, to reject a wrong one without computing the MAC
-//   MAC        16      truncated HMAC of the fields above (the *prefix*) and the resource
+//   MAC        16      truncated HMAC of the fields above (the prefix) and the resource
 //
 // To request a pass without a proof of work, a client may also make a challenge itself. Such a
 // challenge has its own scope, and only its time is checked.

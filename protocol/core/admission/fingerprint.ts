@@ -1,4 +1,4 @@
-// Computes the *admission fingerprint*: a short hash of all settings that decide who may open a
+// Computes the admission fingerprint: a short hash of all settings that decide who may open a
 // socket.
 //
 // Sockets survive a deployment while their Durable Object hibernates, so a client could stay

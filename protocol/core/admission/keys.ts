@@ -1,7 +1,4 @@
 // Derives the edge's keys from its secret: one key for passes, and one key per day for challenges.
-//
-// A *pass* is a client's ticket for the edge (pass.ts), and a *challenge* is what the client must
-// answer to get one (challenge.ts). Both end in a MAC under one of these keys.
 
 import { BoundedMap } from '../base/bounded-map.ts'
 import { utf8, Writer } from '../base/bytes.ts'

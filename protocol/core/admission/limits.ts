@@ -1,7 +1,4 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
-//
-// A *pass* is a client's ticket for the edge (pass.ts). To get one, the client signs a *challenge*
-// (challenge.ts), and solves a proof of work if the challenge demands one.
 
 /**
  * How long a client has to solve a challenge. This is enough for a slow phone, even if it sleeps

@@ -1,20 +1,20 @@
-// The request that a client signs to get a pass, which is its ticket for the edge. pass-issuer.ts
-// verifies it. The layout depends on the kind of identity, and the numbers are lengths in bytes.
+// The request that a client signs to get a pass. pass-issuer.ts verifies it. The layout depends on
+// the kind of identity, and the numbers are lengths in bytes.
 //
 //   persistent  challenge 32 ‖ proof of work 64 ‖ public key 1985 ‖ signature 3309 = 5390 bytes
 //   ephemeral   challenge 32 ‖ proof of work 64 ‖ preimage 65 ‖ compact signature 64 = 225 bytes
 //   signature   of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
 //
 // An ephemeral identity signs with Ed25519, which spares a new visitor a slow ML-DSA signature
-// before its socket can open. It sends its *preimage*: the bytes whose hash is its peer id, which
-// contain that Ed25519 key.
+// before its socket can open. It sends the preimage of its peer id, which contains that Ed25519
+// key.
 //
 // The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's
 // upgrade request. In an upgrade request, `socket` names the room and the session, so the request
 // cannot be replayed elsewhere. In a POST body, `socket` is empty.
 //
-// The *audience* is a hash of the edge's origin and the network. It is signed so that a malicious
-// edge cannot forward another edge's challenge to its own clients and use their signatures there.
+// The audience is signed so that a malicious edge cannot forward another edge's challenge to its
+// own clients and use their signatures there.
 
 import { concat, utf8, Writer } from '../base/bytes.ts'
 import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'

@@ -1,7 +1,7 @@
-// Finds the secret from which an edge derives the keys that sign its passes (clients' tickets for
-// the edge). That is the setting PASS_SECRET if there is one. Otherwise the `pass-secret` service,
-// which runs in a Durable Object, generates a secret and stores it, so that a new deployment works
-// without any configuration. The Worker and the other objects then fetch it once per isolate.
+// Finds the secret from which an edge derives the keys that sign its passes. That is the setting
+// PASS_SECRET if there is one. Otherwise the `pass-secret` service, which runs in a Durable Object,
+// generates a secret and stores it, so that a new deployment works without any configuration. The
+// Worker and the other objects then fetch it once per isolate.
 
 import type { Hash } from '../crypto/suite.ts'
 import { type ServiceEnv, serviceClient } from '../edge/service-object.ts'

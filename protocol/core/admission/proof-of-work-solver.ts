@@ -10,7 +10,7 @@ export interface Sha256Block {
   /** The state before the first block. */
   readonly initial: Int32Array
   /**
-   * The standard's *message schedule* W. The caller writes a block into the first 16 words.
+   * The standard's message schedule W. The caller writes a block into the first 16 words.
    * `compress` leaves those unchanged, and derives the other 48 from them.
    */
   readonly w: Int32Array

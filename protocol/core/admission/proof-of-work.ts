@@ -2,8 +2,7 @@
 // A browser needs about a second to solve them, but a native program only 10 ms.
 //
 // A proof consists of sixteen nonces of 4 bytes. The nonce of puzzle number i (one byte) is valid
-// if SHA-256(challenge ‖ i ‖ binding ‖ nonce) begins with enough zero bits. The *binding* is a hash
-// of what the proof pays for, such as a *pass*, the credential that admits a client to the edge.
+// if SHA-256(challenge ‖ i ‖ binding ‖ nonce) begins with enough zero bits.
 //
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 

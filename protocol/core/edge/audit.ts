@@ -1,4 +1,4 @@
-// The audit log, which records each use of the admin token. workers/core/audit.ts writes it, and a
+// The audit log, which records each use of the admin token. workers/core/admin-token.ts writes it, and a
 // service stores it.
 
 import { DAY_MS } from '../base/units.ts'

@@ -53,7 +53,7 @@ export interface AdvertisedEdge {
 }
 
 /**
- * What a client needs to choose a *path* to a peer: directly, through TURN or through the edge.
+ * What a client needs to choose a path to a peer: directly, through TURN or through the edge.
  * Prices are in cents per GB.
  */
 export interface PathInfo {

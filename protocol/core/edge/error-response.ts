@@ -97,8 +97,7 @@ function defaultErrorCode(status: number, { code: edgeCode, message }: EdgeError
   // A response without the edge's error comes from something in front of it, which may go away.
   const isFromOtherServer = edgeCode === undefined && message === undefined
 
-  // While a new secret is being deployed, the edge may refuse even a credential (a pass) that it
-  // has just issued.
+  // While a new secret is being deployed, the edge may refuse even a pass that it has just issued.
   const isStalePass = edgeCode === 'pass-expired' || edgeCode === 'pass-forged'
   if (isFromOtherServer || isStalePass || isTemporaryStatus(status)) {
     return 'edge-unreachable'

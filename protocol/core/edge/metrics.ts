@@ -13,7 +13,7 @@ export type Metrics = Record<string, number>
 
 export const METRICS_SERVICE = 'metrics'
 
-/** A *source* is a Durable Object that reports metrics about itself. */
+/** The kinds of Durable Object that report metrics about themselves. */
 export type SourceKind = 'room' | 'mailbox' | 'shard' | 'topic'
 
 /**

@@ -8,7 +8,7 @@ import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
-} from '../../../protocol/core/edge/settings/address-list.ts'
+} from '../../../protocol/core/edge/settings/filter-lists.ts'
 
 const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)

@@ -14,7 +14,6 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
-import { leaseRoute } from '../../../workers/core/access/lease-route.ts'
 import { checkAccess } from '../../../workers/core/access/route-access.ts'
 import { isAdminToken } from '../../../workers/core/admin-token.ts'
 import type {
@@ -24,6 +23,7 @@ import type {
   Env,
   Route,
 } from '../../../workers/core/feature.ts'
+import { leaseRoute } from '../../../workers/core/routes/socket.ts'
 import { settings } from '../../../workers/core/settings/settings.ts'
 import { allowLimitOverrides } from '../../support/limit-overrides.ts'
 import { hash, passFor, TEST_SECRET } from '../../support/passes.ts'

@@ -4,12 +4,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { CHALLENGE_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
-import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
   CHALLENGE_TRIES_MAX,
   ReplayCache,
   SPENT_REMEMBERED_MAX,
-} from '../../../protocol/core/admission/replay-cache.ts'
+} from '../../../protocol/core/admission/pass-issuer.ts'
+import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
 
 describe('the proof-of-work difficulty', () => {
   it.each([

@@ -8,13 +8,16 @@ import {
 } from '../../../protocol/core/admission/challenge.ts'
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
-import { decidePass, type PassIssuer } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  decidePass,
+  type PassIssuer,
+  ReplayCache,
+} from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest, hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import {
   nonceSearcher,
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { ReplayCache } from '../../../protocol/core/admission/replay-cache.ts'
 import type { IdentityKey } from '../../../protocol/core/crypto/suite.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random, suiteOf } from '../crypto/suites.ts'

@@ -7,7 +7,10 @@ import { makeChallenge, readChallenge } from '../../../protocol/core/admission/c
 import { edgeKeys, secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
-import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  CHALLENGE_TRIES_MAX,
+  PASS_REQUEST_BYTES,
+} from '../../../protocol/core/admission/pass-issuer.ts'
 import {
   encodePassRequest,
   hashAudience,
@@ -18,7 +21,6 @@ import {
   nonceSearcher,
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/replay-cache.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'

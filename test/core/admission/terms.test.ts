@@ -14,6 +14,7 @@ import {
 } from '../../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
 import {
+  CHALLENGE_TRIES_MAX,
   decidePass,
   PASS_REQUEST_BYTES,
   type PassTerms,
@@ -23,7 +24,6 @@ import {
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { keyRing } from '../../../protocol/core/admission/pass-secret.ts'
-import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/replay-cache.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {

@@ -3,7 +3,7 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
-import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
+import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'

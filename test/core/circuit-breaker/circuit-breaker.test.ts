@@ -4,12 +4,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
+  BREAKER,
   type BreakerCall,
   type BreakerVerdict,
   type CallOutcome,
   CircuitBreaker,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
-import { BREAKER } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { cases } from '../../support/cases.ts'
 
 /**

@@ -16,9 +16,9 @@ import {
   POST_TIMEOUT_MS,
   REFUSAL_GRACE_MS,
   RETRY_MS,
+  type TunnelInput,
   TunnelMachine,
 } from '../../../protocol/core/edge/tunnel/machine.ts'
-import type { TunnelInput } from '../../../protocol/core/edge/tunnel/types.ts'
 
 const WAKE = { kind: 'wake' } as const
 const END = { kind: 'end' }

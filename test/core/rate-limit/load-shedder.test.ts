@@ -3,14 +3,14 @@
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import {
   FLOOD_ADDRESS_BURST,
   FLOOD_HOLD_MS,
   FLOOD_PEER_BURST,
-} from '../../../protocol/core/edge/rate-limit/flood-limiter.ts'
-import { IN_FLIGHT_MS_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
-import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+  IN_FLIGHT_MS_MAX,
+  LoadShedder,
+} from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 
 const AT = 1_000_000
 

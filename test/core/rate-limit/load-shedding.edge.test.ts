@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import {
   FLOOD_ADDRESS_BURST,
   FLOOD_PEER_BURST,
-} from '../../../protocol/core/edge/rate-limit/flood-limiter.ts'
+} from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { createSubprotocols, passFor } from '../../support/passes.ts'

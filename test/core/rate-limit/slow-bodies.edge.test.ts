@@ -3,7 +3,7 @@
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
-import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
 import worker from '../../../workers/index.ts'
 import { newAddress, openRoomSocket, requestRoute } from '../admission/gate-requests.edge.ts'

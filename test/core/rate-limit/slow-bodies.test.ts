@@ -7,7 +7,7 @@ import {
   SLOW_BODIES_MAX,
   SLOW_BODIES_PER_ADDRESS_MAX,
   SlowBodies,
-} from '../../../protocol/core/edge/rate-limit/slow-bodies.ts'
+} from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 
 const CHUNK_BYTES = 512 * KIB
 

@@ -8,12 +8,9 @@ import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
-import {
-  TURN_REQUESTS_BURST,
-  TURN_REQUESTS_PER_SECOND,
-} from '../../../protocol/core/edge/turn/limits.ts'
+import { TURN_REQUESTS_BURST, TURN_REQUESTS_PER_SECOND } from '../../../protocol/core/edge/turn.ts'
+import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/routes/turn.ts'
 import type { RawCoreSettings } from '../../../workers/core/settings/settings.ts'
-import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/coturn.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'

@@ -2,8 +2,8 @@
 // settings enable them.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { exportedFeatures } from '../../../workers/core/exported-features.ts'
 import { withCore } from '../../../workers/core/index.ts'
+import { exportedFeatures } from '../../../workers/core/middleware/enabled.ts'
 import { OPTIONAL_FEATURES } from '../../../workers/core/optional-features.ts'
 import * as features from '../../../workers/features.ts'
 import { askWith } from '../signaling-room/rooms.edge.ts'

@@ -15,7 +15,7 @@ import {
   TURN_AWAITED_MS,
   TURN_RENEW_FRACTION,
   TURN_RETRY_MS,
-} from '../../../protocol/core/edge/turn/limits.ts'
+} from '../../../protocol/core/edge/turn.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 
 const STUN = [{ urls: 'stun:stun.example' }]

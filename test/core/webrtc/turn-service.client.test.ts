@@ -9,7 +9,7 @@ import {
   TURN_RETRY_MS,
   TURN_UPSTREAM_BYTES_MAX,
   TURN_UPSTREAM_MS,
-} from '../../../protocol/core/edge/turn/limits.ts'
+} from '../../../protocol/core/edge/turn.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { passFor } from '../../support/passes.ts'

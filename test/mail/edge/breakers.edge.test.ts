@@ -7,7 +7,7 @@ import { RelayMailbox } from '../../../durable-objects/mail/relay-mailbox.ts'
 import {
   CALL_TIMEOUT_MS,
   OBJECT_CALLS_MIN,
-} from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
+} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'

@@ -2,7 +2,7 @@
 // sent through the monitoring feature.
 
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
-import { isAddressAllowed } from '../../../protocol/core/edge/settings/address-list.ts'
+import { isAddressAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { countRequest, minProofOfWorkBits, refuseAttack } from './attacks.ts'

@@ -9,13 +9,14 @@
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import type { CompatClient } from '../../core/caller.ts'
-import { Misconfigured } from '../../core/errors.ts'
-import type { EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
+import type { CompatClient, EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
 import { readBody } from '../../core/read-body.ts'
-import { isUpgrade, refuse } from '../../core/refusal.ts'
-import { type CompatObjects, translateFullResponse } from '../../core/routes/compat-socket.ts'
-import { UPGRADE_RESPONSE } from '../../core/routes/socket.ts'
+import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
+import {
+  type CompatObjects,
+  translateFullResponse,
+  UPGRADE_RESPONSE,
+} from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */

@@ -15,8 +15,11 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { hashText } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { COMPAT_CLASSES, forwardCompatSocket } from '../../core/routes/compat-socket.ts'
-import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
+import {
+  COMPAT_CLASSES,
+  forwardCompatSocket,
+  SOCKET_ROUTE_DEFAULTS,
+} from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 export const peerjs: EdgeFeature = {

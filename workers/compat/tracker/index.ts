@@ -7,8 +7,8 @@ import {
   COMPAT_CLASSES,
   COMPAT_QUERY,
   forwardCompatSocket,
-} from '../../core/routes/compat-socket.ts'
-import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
+  SOCKET_ROUTE_DEFAULTS,
+} from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly TRACKER_SHARDS?: string | number

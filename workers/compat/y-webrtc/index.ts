@@ -5,8 +5,8 @@ import {
   COMPAT_CLASSES,
   COMPAT_QUERY,
   forwardCompatSocket,
-} from '../../core/routes/compat-socket.ts'
-import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
+  SOCKET_ROUTE_DEFAULTS,
+} from '../../core/routes/socket.ts'
 
 export const yWebrtc: EdgeFeature = {
   name: 'y-webrtc',

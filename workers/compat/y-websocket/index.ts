@@ -5,8 +5,8 @@ import {
   COMPAT_CLASSES,
   COMPAT_QUERY,
   forwardCompatSocket,
-} from '../../core/routes/compat-socket.ts'
-import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
+  SOCKET_ROUTE_DEFAULTS,
+} from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 export const yWebsocket: EdgeFeature = {

@@ -1,15 +1,24 @@
 // Authorization on a closed edge. The application decides what a peer may do through a signed
-// token, the `authorize` hook, or both. An edge with neither is *open*. The decision about a socket
-// is recorded in a *lease*, which the client must renew before it expires.
+// token, the `authorize` hook, or both. The decision about a socket is recorded in a lease.
 //
-// route-access.ts calls `issueLease` once it has checked the peer's *pass*, the credential that
-// proves its peer id. `decideAccess` makes the decision itself, and also serves third-party
-// clients.
+// route-access.ts calls `issueLease` once it has checked the peer's pass. `decideAccess` makes the
+// decision itself, and also serves third-party clients.
 
+import {
+  type CompactJWSHeaderParameters,
+  createLocalJWKSet,
+  errors,
+  type FlattenedJWSInput,
+  type JWTPayload,
+  type JWTVerifyGetKey,
+  jwtVerify,
+} from 'jose'
 import {
   type Access,
   type AccessNeed,
   accessProblem,
+  DEFAULT_AUDIENCE,
+  EXPIRED,
   findDenial,
   parseDocumentScope,
   type Right,
@@ -17,15 +26,32 @@ import {
 } from '../../../protocol/core/access/access.ts'
 import { createLease, type Lease, leaseLifetimeMs } from '../../../protocol/core/access/lease.ts'
 import { WAITING_ROOM_PREFIX } from '../../../protocol/core/access/login.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { AuthorizeRequest, EdgeContext } from '../feature.ts'
-import type { RequestRefusal } from '../refusal.ts'
-import { Denial } from './denial.ts'
-import { getLocalAccess } from './local-requests.ts'
-import { verifyToken } from './token.ts'
+import { logFailure } from '../metrics/log.ts'
+import { type RequestRefusal, Unavailable } from '../refusal.ts'
+import type { Settings } from '../settings/settings.ts'
+import { getLocalAccess } from './credentials.ts'
+
+/** The result of an access check that did not grant access. */
+export class Denial {
+  /** Why access was denied, in words that the client is shown. */
+  readonly reason: string
+
+  constructor(reason: string) {
+    this.reason = reason
+  }
+
+  /** True if the user's access has merely run out, so that a new token may help. */
+  get isExpired(): boolean {
+    return Object.values(EXPIRED).includes(this.reason)
+  }
+}
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
 
@@ -228,4 +254,233 @@ function requiredAccess(network: string, right: Right | undefined, room?: string
   }
 
   return { network, room, right }
+}
+
+// ---- tokens -------------------------------------------------------------------------------------
+
+// Verifies the JWTs that an application's server issues: HS256 with TOKEN_SECRET, and ES256 or
+// EdDSA with the keys at TOKEN_JWKS_URL.
+
+export const TOKEN_REVOKED = 'the token was revoked'
+
+/**
+ * Resolves to the token's access, or to a denial. Rejects with `Unavailable` if the keys cannot be
+ * downloaded.
+ */
+export async function verifyToken(
+  token: string | undefined,
+  settings: Settings,
+): Promise<Access | Denial> {
+  if (token === undefined) {
+    return new Denial('this edge needs a token; pass the `token` option to createClient()')
+  }
+
+  const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
+  const algorithms = [
+    ...(TOKEN_SECRET ? ['HS256'] : []),
+    ...(TOKEN_JWKS_URL ? ['ES256', 'EdDSA', 'Ed25519'] : []),
+  ]
+  const findKey: JWTVerifyGetKey = (header, jws) =>
+    header.alg === 'HS256' ? utf8(TOKEN_SECRET) : findPublicKey(TOKEN_JWKS_URL, header, jws)
+
+  try {
+    const { payload, protectedHeader } = await jwtVerify(token, findKey, {
+      algorithms,
+      requiredClaims: ['exp'],
+    })
+    const { sub: userId, jti, aud } = payload
+
+    // We check the audience, because the same key may also sign tokens for other purposes.
+    // A token signed with TOKEN_SECRET may also have our default audience, or none.
+    const hasDefaultAudience = (aud ?? DEFAULT_AUDIENCE) === DEFAULT_AUDIENCE
+    const isExemptFromAudience = protectedHeader.alg === 'HS256' && hasDefaultAudience
+    const audiences = [aud].flat()
+    if (!isExemptFromAudience && !audiences.includes(TOKEN_AUDIENCE)) {
+      return new Denial(
+        'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge',
+      )
+    }
+
+    if ([userId, jti].some((id) => id !== undefined && TOKENS_REVOKED.has(id))) {
+      return new Denial(TOKEN_REVOKED)
+    }
+
+    return toAccess(payload)
+  } catch (error) {
+    if (error instanceof Unavailable) {
+      throw error
+    }
+
+    // A key that does not suit the token can cause other errors than jose's own. The token is still
+    // refused, but the operator may need to know.
+    if (!(error instanceof errors.JOSEError)) {
+      logFailure('verifying a token')(error)
+    }
+
+    return new Denial(describeFailure(error))
+  }
+}
+
+/** Returns the access that a verified token grants, or a denial if its claims are invalid. */
+function toAccess(payload: JWTPayload): Access | Denial {
+  const { sub: userId, claims, network, rooms, documents, readOnly, rights } = payload
+  const access = {
+    userId,
+    loggedInAt: toDate(payload.loggedInAt),
+    claims,
+    network,
+    rooms,
+    documents,
+    readOnly,
+    rights,
+    mayReplaceIdentity: payload.mayReplaceIdentity,
+    expiresAt: new Date(Number(payload.exp) * 1_000),
+    issuedAt: toDate(payload.iat),
+  }
+
+  const problem = accessProblem(access)
+  return problem === undefined ? (access as Access) : new Denial(`invalid token: ${problem}`)
+}
+
+function describeFailure(error: unknown): string {
+  if (error instanceof errors.JWTExpired) {
+    return EXPIRED.token
+  }
+
+  if (error instanceof errors.JWTClaimValidationFailed) {
+    return `the token needs a valid \`${error.claim}\``
+  }
+
+  return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
+}
+
+/** A JWT counts in seconds. Anything but a number gives an invalid date, which is refused. */
+function toDate(seconds: unknown): Date | undefined {
+  if (seconds === undefined) {
+    return undefined
+  }
+
+  return new Date(typeof seconds === 'number' ? Math.round(seconds * 1_000) : Number.NaN)
+}
+
+// ---- public keys --------------------------------------------------------------------------------
+
+// We download and cache the keys at TOKEN_JWKS_URL ourselves, because jose's remote key set neither
+// limits failed downloads nor survives an outage.
+
+/** How often the key set is refreshed, and therefore how long a removed key stays valid. */
+const REFRESH_MS = 60_000
+/** While downloads keep failing, cached keys stay usable up to this age. */
+const AGE_MAX_MS = 3_600_000
+/** Both the timeout of a download and the minimum interval between two downloads. */
+const DOWNLOAD_PERIOD_MS = 5_000
+const POLL_MS = 50
+
+/** Shared by all requests of this isolate. */
+let publicKeys: PublicKeys | undefined
+
+/** Resolves to the key that verifies a token. See `PublicKeys.find`. */
+function findPublicKey(
+  url: string,
+  header: CompactJWSHeaderParameters,
+  token: FlattenedJWSInput,
+): ReturnType<JWTVerifyGetKey> {
+  if (publicKeys?.url !== url) {
+    publicKeys = new PublicKeys(url)
+  }
+
+  return publicKeys.find(header, token)
+}
+
+/** A cached copy of the key set at one URL. */
+class PublicKeys {
+  readonly url: string
+  #keys: JWTVerifyGetKey | undefined
+  #loadedAtMs = 0
+  #downloadStartedAtMs = 0
+  /** When the running download times out, or 0 if none is running. */
+  #downloadingUntilMs = 0
+
+  constructor(url: string) {
+    this.url = url
+  }
+
+  /**
+   * Finds the key for a token. Rejects with `Unavailable` if the key is unknown but might appear in
+   * a later download of the key set.
+   */
+  async find(header: CompactJWSHeaderParameters, token: FlattenedJWSInput) {
+    const isStale = Date.now() - this.#loadedAtMs > REFRESH_MS
+    const hasJustDownloaded = isStale && (await this.#download())
+
+    try {
+      return await this.#findInCache(header, token)
+    } catch (error) {
+      if (hasJustDownloaded) {
+        throw error
+      }
+
+      // The token may be signed with a key that was added after our last download.
+      if (await this.#download()) {
+        return this.#findInCache(header, token)
+      }
+
+      throw unavailableError()
+    }
+  }
+
+  #findInCache(header: CompactJWSHeaderParameters, token: FlattenedJWSInput) {
+    if (this.#keys === undefined || Date.now() - this.#loadedAtMs > AGE_MAX_MS) {
+      throw unavailableError()
+    }
+
+    return this.#keys(header, token)
+  }
+
+  /**
+   * Returns true if new keys arrived. If a download has started recently, this waits for its
+   * outcome instead of starting another.
+   */
+  async #download(): Promise<boolean> {
+    const previousKeys = this.#keys
+    if (Date.now() - this.#downloadStartedAtMs < DOWNLOAD_PERIOD_MS) {
+      // We poll instead of sharing a promise, because in workerd a promise created by one request
+      // may never resolve for another.
+      while (Date.now() < this.#downloadingUntilMs) {
+        await sleep(POLL_MS)
+      }
+
+      return this.#keys !== previousKeys
+    }
+
+    this.#downloadStartedAtMs = Date.now()
+    this.#downloadingUntilMs = this.#downloadStartedAtMs + DOWNLOAD_PERIOD_MS
+
+    try {
+      const response = await fetch(this.url, {
+        redirect: 'manual',
+        signal: AbortSignal.timeout(DOWNLOAD_PERIOD_MS),
+      })
+      if (!response.ok) {
+        await response.body?.cancel()
+        throw new Error(`the server answered with status ${response.status}`)
+      }
+
+      this.#keys = createLocalJWKSet(JSON.parse(await response.text()))
+      this.#loadedAtMs = Date.now()
+      return true
+    } catch (error) {
+      logFailure('downloading the keys at TOKEN_JWKS_URL')(error)
+      return false
+    } finally {
+      this.#downloadingUntilMs = 0
+    }
+  }
+}
+
+function unavailableError(): Unavailable {
+  return new Unavailable(
+    'the key for this token could not be loaded; check TOKEN_JWKS_URL, or try again later',
+    DOWNLOAD_PERIOD_MS,
+  )
 }

@@ -6,12 +6,11 @@
 import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/core/access/server.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
-import { BEARER, readBearer } from '../bearer.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import type { RequestRefusal } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { accessMode } from './authorization.ts'
-import { getLocalAccess } from './local-requests.ts'
+import { BEARER, getLocalAccess, readBearer } from './credentials.ts'
 
 /** A time in milliseconds, a dot, and the HMAC-SHA256 of that time in base64url. */
 const CREDENTIAL = /^(\d{1,15})\.([\w-]{43})$/

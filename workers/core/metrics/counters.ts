@@ -1,8 +1,8 @@
 // This isolate's counters. An edge runs in many isolates, and each counts only the requests that it
 // handles. GET /metrics serves the counters.
 //
-// Refusals and failed calls are also counted as *unreported*, until the monitoring feature takes
-// them for its next report.
+// Refusals and failed calls are also counted as unreported, until the monitoring feature takes them
+// for its next report.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
@@ -91,4 +91,20 @@ export function startCallSeries(objectClass: string): void {
 export function resetCounters(): void {
   Object.assign(counters, newCounters())
   unreported = {}
+}
+
+interface Isolate {
+  readonly name: string
+  readonly startedAtMs: number
+}
+
+let thisIsolate: Isolate | undefined
+
+/**
+ * Names this isolate and records its start time, unless that has been done. It must be called in a
+ * request, because a Worker has no clock or randomness during startup.
+ */
+export function ensureIsolateStarted(): Isolate {
+  thisIsolate ??= { name: crypto.randomUUID().slice(0, 8), startedAtMs: Date.now() }
+  return thisIsolate
 }

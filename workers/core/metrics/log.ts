@@ -8,7 +8,7 @@ import {
   LOG_LINES_BURST,
   LOG_LINES_PER_SECOND,
   LOG_TEXT_MAX,
-} from '../../../protocol/core/edge/trace/limits.ts'
+} from '../../../protocol/core/edge/trace.ts'
 import { counters } from './counters.ts'
 import { NO_LABELS } from './prometheus.ts'
 

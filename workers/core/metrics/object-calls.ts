@@ -1,16 +1,92 @@
-// Makes the Worker's calls to Durable Objects. Every call goes through the circuit breakers, has a
-// timeout, is counted, and becomes a span if the request is traced. metered-bindings.ts routes all
-// calls through here, each with its request's *meter*, which collects the spans and failures.
+// Makes the Worker's calls to Durable Objects. Each request gets wrapped bindings, which handlers
+// use exactly as they would use the real ones. Every call on their stubs goes through the circuit
+// breakers, has a timeout, is counted, and becomes a span if the request is traced.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
-import type { BreakerPermit } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import { BREAKER, CALL_TIMEOUT_MS } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
-import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
-import { Unavailable } from '../errors.ts'
-import { getBreakers } from './breakers.ts'
-import { countCall, counters, type ObjectCallOutcome } from './counters.ts'
+import {
+  type BreakerPermit,
+  BreakerTable,
+} from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import {
+  BREAKER,
+  CALL_TIMEOUT_MS,
+  CLASS_CALLS_MIN,
+} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { TRACE_HEADER } from '../../../protocol/core/edge/trace.ts'
+import type { Env, Namespace } from '../feature.ts'
+import { Unavailable } from '../refusal.ts'
+import {
+  countCall,
+  counters,
+  type ObjectCallOutcome,
+  resetCounters,
+  startCallSeries,
+} from './counters.ts'
 import type { RequestMeter, TracedCall } from './request-meter.ts'
+
+const METER = Symbol('meter')
+type MeteredEnv = Env & { readonly [METER]: RequestMeter }
+type Bindings = Readonly<Record<string, Namespace<object>>>
+type ClassNames = Readonly<Record<string, string>>
+
+/**
+ * Returns a function that wraps the environment for one request. To keep that cheap, the result is
+ * the first link of a prototype chain:
+ *
+ *   the request's meter  →  getters for the bindings, shared by all requests  →  the real `env`
+ */
+export function createBindingMeter(classNameByBinding: ClassNames) {
+  const gettersByEnv = new WeakMap<Env, object>()
+
+  return (env: Env, meter: RequestMeter): Env => {
+    const getters = gettersByEnv.get(env) ?? defineGetters(env, classNameByBinding)
+    gettersByEnv.set(env, getters)
+
+    const meteredEnv = Object.create(getters)
+    meteredEnv[METER] = meter
+    return meteredEnv
+  }
+}
+
+/** A getter wraps its binding only when it is read, because most requests use only one of them. */
+function defineGetters(env: Env, classNameByBinding: ClassNames): object {
+  const bindings = env as unknown as Bindings
+  const getters = Object.create(env)
+
+  for (const [binding, objectClass] of Object.entries(classNameByBinding)) {
+    Object.defineProperty(getters, binding, {
+      get(this: MeteredEnv) {
+        return meterNamespace(bindings[binding] as Namespace<object>, objectClass, this[METER])
+      },
+    })
+  }
+
+  return getters
+}
+
+function meterNamespace(
+  namespace: Namespace<object>,
+  objectClass: string,
+  meter: RequestMeter,
+): Namespace<object> {
+  return {
+    getByName: (name, options) =>
+      new Proxy(namespace.getByName(name, options), {
+        get: (stub, method) => {
+          // `await` looks for a `then` method, and must not mistake the stub for a promise.
+          if (typeof method !== 'string' || method === 'then') {
+            return undefined
+          }
+
+          return (...args: readonly unknown[]) =>
+            meteredCall({ objectClass, name, method, meter }, stub, args)
+        },
+      }),
+  }
+}
+
+// ---- one call -----------------------------------------------------------------------------------
 
 interface CallTarget {
   readonly objectClass: string
@@ -49,7 +125,7 @@ interface TimedStub {
 }
 
 /** Makes one call to an object, unless its circuit breaker is open, and records the outcome. */
-export async function meteredCall(
+async function meteredCall(
   target: CallTarget,
   stub: object,
   args: readonly unknown[],
@@ -178,4 +254,53 @@ function withCallTimeout<Answer>(pending: Answer | Promise<Answer>): Promise<Ans
   return withDeadline(Promise.resolve(pending), CALL_TIMEOUT_MS, () => {
     throw new Unavailable('a Durable Object did not respond in time', BREAKER.openMs)
   })
+}
+
+// ---- circuit breakers ---------------------------------------------------------------------------
+
+// This isolate has one table of breakers for each class of objects.
+
+/** We judge the speed of all classes together by as many calls as a breaker needs for one. */
+const SLOW_CALLS_MIN = CLASS_CALLS_MIN
+const SLOW_SHARE = 0.5
+
+const breakers = new Map<string, BreakerTable>()
+
+/** Gives a class of Durable Objects its circuit breakers, and makes it appear in the metrics. */
+export function registerObjectClass(objectClass: string): BreakerTable {
+  const table = breakers.get(objectClass) ?? new BreakerTable(Math.random)
+  breakers.set(objectClass, table)
+  startCallSeries(objectClass)
+
+  return table
+}
+
+export function getBreakers(objectClass: string): BreakerTable {
+  return breakers.get(objectClass) ?? registerObjectClass(objectClass)
+}
+
+export const objectClasses = () => [...breakers.keys()]
+
+/** Returns true if most recent calls were late: they failed, or took over half a second. */
+export function areObjectsSlow(nowMs: number): boolean {
+  let calls = 0
+  let late = 0
+  for (const table of breakers.values()) {
+    const counts = table.counts(nowMs)
+    calls += counts.calls
+    late += counts.late
+  }
+
+  return calls >= SLOW_CALLS_MIN && late >= calls * SLOW_SHARE
+}
+
+/** Called by warm-up.ts, so that its fake request at startup leaves no trace. */
+export function resetCountersAndBreakers(): void {
+  const classes = objectClasses()
+  resetCounters()
+  breakers.clear()
+
+  for (const objectClass of classes) {
+    registerObjectClass(objectClass)
+  }
 }

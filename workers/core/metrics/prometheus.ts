@@ -1,7 +1,7 @@
 // Counters and histograms in the text format of Prometheus, version 0.0.4. Prometheus's usual
 // JavaScript client needs Node's process and event loop, which an isolate does not have.
 
-import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace/limits.ts'
+import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace.ts'
 
 /**
  * Labels in Prometheus syntax, such as `method="GET",route="/health"`. The string also serves as

@@ -1,17 +1,24 @@
-// Tracks the timing, failure and trace spans of one request, and decides which requests are traced.
+// Tracks the timing, failure and trace spans of one request, decides which requests are traced, and
+// sends their spans to the OpenTelemetry collector.
 
 import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
-import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../protocol/core/edge/trace/limits.ts'
-import type { Span } from '../../../protocol/core/edge/trace/otlp.ts'
+import { VERSION } from '../../../protocol/core/base/version.ts'
 import {
+  exportRequest,
   formatTraceparent,
   newSpanId,
   newTraceId,
   parseTraceparent,
+  type Span,
+  TRACE_EXPORT_TIMEOUT_MS,
+  TRACE_EXPORTS_MAX,
   TRACE_HEADER,
+  TRACE_SPANS_MAX,
+  TRACED_PER_SECOND,
   type TraceContext,
-} from '../../../protocol/core/edge/trace/trace-context.ts'
+} from '../../../protocol/core/edge/trace.ts'
 import type { Settings } from '../settings/settings.ts'
+import { counters, type EXPORT_OUTCOMES, ensureIsolateStarted } from './counters.ts'
 
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
@@ -51,7 +58,7 @@ function readParentContext({ headers, url }: Request): TraceContext | undefined 
   return parseTraceparent(headers.get(TRACE_HEADER) ?? new URL(url).searchParams.get(TRACE_HEADER))
 }
 
-export const randomBytes = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+const randomBytes = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
 /** An outgoing call that will become a span when it ends. */
 export interface TracedCall {
@@ -146,4 +153,65 @@ export class RequestMeter {
       ...this.#spans,
     ]
   }
+}
+
+// ---- exporting spans ----------------------------------------------------------------------------
+
+// An export that fails is counted in the metrics, and is not repeated.
+
+type ExportOutcome = (typeof EXPORT_OUTCOMES)[number]
+
+let exportsInFlight = 0
+
+/** Starts exporting the spans. Returns undefined if nothing is sent. */
+export function exportSpans(
+  { TRACE_COLLECTOR, TRACE_HEADERS }: TraceSettings,
+  spans: readonly Span[],
+): Promise<unknown> | undefined {
+  if (TRACE_COLLECTOR === '' || spans.length === 0) {
+    return undefined
+  }
+
+  if (exportsInFlight >= TRACE_EXPORTS_MAX) {
+    countExport('dropped')
+    return undefined
+  }
+
+  exportsInFlight++
+  return postSpans(TRACE_COLLECTOR, TRACE_HEADERS, spans)
+    .then(countExport)
+    .finally(() => exportsInFlight--)
+}
+
+async function postSpans(
+  collector: string,
+  headers: TraceSettings['TRACE_HEADERS'],
+  spans: readonly Span[],
+): Promise<ExportOutcome> {
+  const service = {
+    'service.name': 'waypost',
+    'service.version': VERSION,
+    'service.instance.id': ensureIsolateStarted().name,
+  }
+
+  try {
+    const response = await fetch(collector, {
+      method: 'POST',
+      headers: { ...headers, 'Content-Type': 'application/json' },
+      body: JSON.stringify(exportRequest(service, spans)),
+      // Following a redirect would leak the collector's credentials.
+      redirect: 'manual',
+      signal: AbortSignal.timeout(TRACE_EXPORT_TIMEOUT_MS),
+    })
+
+    await response.body?.cancel()
+    return response.ok ? 'exported' : 'failed'
+  } catch {
+    // The collector is unreachable or too slow. The caller counts the failure.
+    return 'failed'
+  }
+}
+
+function countExport(outcome: ExportOutcome): void {
+  counters.traceExports.add(`outcome="${outcome}"`)
 }

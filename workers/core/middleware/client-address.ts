@@ -3,11 +3,11 @@
 // they can count sockets per address without learning the address.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { expandIpv6 } from '../../../protocol/core/edge/settings/address-list.ts'
+import { expandIpv6 } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
-import { getLocalAccess } from '../access/local-requests.ts'
+import { getLocalAccess } from '../access/credentials.ts'
+import { keyedHash } from '../admission-context.ts'
 import type { Env } from '../feature.ts'
-import { keyedHash } from '../keyed-hash.ts'
 
 const TAG_BYTES = 12
 /** Part of the hashed text, so that a socket's tag differs from other hashes of its address. */

@@ -1,16 +1,43 @@
 // Refuses requests for optional features and networks that the deployment has not enabled. Each
-// error names the line of configuration to add.
-//
-// There are two ways to deploy. An application with its own Worker enables a feature by exporting
-// it. Our CLI instead bundles the features that the setting FEATURES lists.
+// error names the line of configuration to add. optional-features.ts describes the two ways to
+// enable a feature.
 
 import { matches } from '../../../protocol/core/access/access.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import { accessMode } from '../access/authorization.ts'
-import { exportedFeatures, exportLine } from '../exported-features.ts'
-import type { EdgeContext } from '../feature.ts'
+import type { EdgeContext, EdgeFeature } from '../feature.ts'
 import { OPTIONAL_FEATURES } from '../optional-features.ts'
 import { refuse, setRefusalStyle } from '../refusal.ts'
+
+/**
+ * The features that an application's Worker has exported. Each `waypost/edge/NAME` module adds its
+ * feature when it is loaded.
+ */
+export const exportedFeatures: Record<string, EdgeFeature> = {}
+
+/** The line with which an application's own Worker enables a feature. */
+export const exportLine = (name: string) => `export * from 'waypost/edge/${name}'`
+
+/**
+ * Cloudflare creates a class only if the configuration declares it. If an exported feature's class
+ * is not declared, this returns instructions for adding it.
+ */
+export function missingBindingAdvice(env: object): string | undefined {
+  const objects = Object.values(exportedFeatures).flatMap((feature) =>
+    Object.entries(feature.objects ?? {}),
+  )
+
+  const missing = objects.find(([binding]) => !(binding in env))
+  if (missing === undefined) {
+    return undefined
+  }
+
+  const [binding, className] = missing
+  return (
+    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
+    `and "${className}": { "type": "durable-object", "storage": "sqlite" } to exports`
+  )
+}
 
 /**
  * Refuses a request to a feature that is not enabled. The message fits the 123 bytes of a socket's

@@ -2,23 +2,22 @@
 // `shedEarly` runs before routing, where a refusal takes a third less CPU time than at any later
 // stage. `shedLoad` runs after the other checks, because it needs the route's priority.
 //
-// A *pass* is the credential that proves a peer's id. A peer that has one gets a small allowance of
-// its own during a flood, because it may share its address with the attacker.
+// A peer that has a pass gets a small allowance of its own during a flood, because it may share its
+// address with the attacker.
 
 import type { Next } from 'hono'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
-import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
-import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
-import { getLocalAccess } from '../access/local-requests.ts'
-import { findPassHolder } from '../access/pass-holder.ts'
+import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { getLocalAccess } from '../access/credentials.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
+import { findPassHolder } from '../authentication.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { areObjectsSlow } from '../metrics/breakers.ts'
 import { counters } from '../metrics/counters.ts'
+import { areObjectsSlow } from '../metrics/object-calls.ts'
 import { refuse } from '../refusal.ts'
+import { requiredHeaders } from '../responses.ts'
 import { settingsIfValid } from '../settings/settings.ts'
 import { addressToLimit } from './client-address.ts'
-import { requiredHeaders } from './response-headers.ts'
 
 /** A maximum rate of 0 turns the limit off. */
 const NO_LIMIT = 0

@@ -1,7 +1,6 @@
-// Checks that a request's host really belongs to this edge. To get a pass, which is the credential
-// that proves its peer id, a client signs the origin that it is calling. If the edge trusted any
-// Host header, a malicious server could forward a client's signature for its own origin to this
-// edge, and keep the pass that comes back.
+// Checks that a request's host really belongs to this edge. To get a pass, a client signs the
+// origin that it is calling. If the edge trusted any Host header, a malicious server could forward
+// a client's signature for its own origin to this edge, and keep the pass that comes back.
 
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/
 

@@ -1,7 +1,6 @@
-// Rate limits per IP address, per peer, and per *network*, which is one application's namespace on
-// the edge. These limits are approximate, because each isolate counts separately. Exact limits are
-// enforced in Durable Objects. If Cloudflare's rate limiting binding is configured, it adds a limit
-// across the whole data centre.
+// Rate limits per IP address, per peer and per network. These limits are approximate, because each
+// isolate counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate
+// limiting binding is configured, it adds a limit across the whole data centre.
 //
 // `checkRates` runs for every request, and `takePeerToken` once the caller is authenticated.
 // `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
@@ -14,16 +13,17 @@ import {
   extraWorkBits,
   RATE_BUCKETS_MAX,
   REQUEST_LIMITS,
+  REQUEST_REFUSALS_BURST,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
 import type { EdgeContext, Env } from '../feature.ts'
+import { reportOffence } from '../feature-hooks.ts'
 import { logFailure } from '../metrics/log.ts'
 import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { addressToLimit } from './client-address.ts'
-import { noteRefusal } from './flooding.ts'
 
 /**
  * The burst size, expressed as a number of seconds at the sustained rate. A page sends many
@@ -211,4 +211,63 @@ function takeByPriority(
 function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {
   const message = `${reason}; try again in ${retryAfterMs} ms`
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
+}
+
+// ---- peers that ignore their limit --------------------------------------------------------------
+
+/** A peer that causes more refusals than this counts as flooding. */
+const REFUSAL_RATE = { perSecond: 5, burst: REQUEST_REFUSALS_BURST }
+/** Each flooding peer is reported at most once a minute. */
+const REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
+
+const refusalBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const reportBuckets = new BucketTable(RATE_BUCKETS_MAX)
+
+/**
+ * Counts one refusal of a peer, and reports it to the blacklist if it keeps sending. `bucketName`
+ * identifies the peer together with its network.
+ */
+function noteRefusal(
+  c: EdgeContext,
+  peer: Uint8Array,
+  bucketName: string,
+  nowMs: number,
+): void {
+  const isFlooding = !refusalBuckets.take(bucketName, REFUSAL_RATE, nowMs).ok
+  if (isFlooding && reportBuckets.take(bucketName, REPORT_RATE, nowMs).ok) {
+    reportOffence(c, peer, 'flooding')
+  }
+}
+
+// ---- passes without a proof of work -------------------------------------------------------------
+
+const freePasses = new BucketTable(RATE_BUCKETS_MAX)
+
+/**
+ * Uses up one of the passes that this address may obtain each hour without proof of work. Returns
+ * false if none is left. Local requests have no address, and are not counted.
+ */
+export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
+  const rate = freePassRate(env)
+  if (rate === undefined) {
+    return false
+  }
+
+  return address === undefined || freePasses.take(address, rate, nowMs).ok
+}
+
+/** Returns true if this address can get its next pass without proof of work. */
+export function hasFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
+  const rate = freePassRate(env)
+  if (rate === undefined) {
+    return false
+  }
+
+  return address === undefined || freePasses.waitMs(address, rate, nowMs) === 0
+}
+
+/** Returns undefined if the edge issues no free passes at all. */
+function freePassRate(env: Env): Rate | undefined {
+  const { FREE_PASSES_PER_HOUR: burst } = settings(env)
+  return burst === 0 ? undefined : { perSecond: burst / 3_600, burst }
 }

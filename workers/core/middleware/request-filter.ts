@@ -3,7 +3,7 @@
 
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
-import { getLocalAccess } from '../access/local-requests.ts'
+import { getLocalAccess } from '../access/credentials.ts'
 import type { EdgeContext } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { getCfProperties } from '../region.ts'

@@ -1,7 +1,6 @@
 // The bootstrap route, which tells a client the edge's versions, limits, ICE servers and fallback
-// edges, and gives it a challenge for its first pass. A *pass* is the credential that proves a
-// peer's id on other routes. Features can add parameters and fields of their own through
-// `EdgeFeature.bootstrap`.
+// edges, and gives it a challenge for its first pass. Features can add parameters and fields of
+// their own through `EdgeFeature.bootstrap`.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -20,31 +19,22 @@ import { CLOUDFLARE_TURN_CENTS } from '../../../protocol/core/webrtc/paths/limit
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { ACCESS_MODES, accessMode } from '../access/authorization.ts'
-import { passChallenge } from '../admission.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
 import { getAddressOrPrefix, hashAddress } from '../middleware/client-address.ts'
 import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
-import { hasTurn, stunOnly } from '../turn/provider.ts'
+import { passChallenge } from './passes.ts'
+import { hasTurn, IceServerSchema, stunOnly } from './turn.ts'
 
 const REGION_SCHEMA = s.oneOf(REGIONS)
 /** The weight of this edge, and of any other for which the setting EDGES gives none. */
 const DEFAULT_WEIGHT = 1
 /**
- * Length of the *site id*, a keyed hash of the caller's address that lets peers notice that they
+ * Length of the site id, a keyed hash of the caller's address that lets peers notice that they
  * share an address. The id is too short to reveal the address, and a collision wastes only one
  * connection attempt.
  */
 const SITE_BYTES = 2
-
-export const IceServer = s.object(
-  {
-    urls: s.anyOf(s.text(), s.list(s.text())),
-    username: s.optional(s.text()),
-    credential: s.optional(s.text()),
-  },
-  'IceServer',
-)
 
 const CORE_FIELD_SCHEMAS = {
   version: s.object({ software: s.text(), wire: s.count }),
@@ -56,7 +46,7 @@ const CORE_FIELD_SCHEMAS = {
   region: s.optional(s.described('The region of the caller, if it is known', REGION_SCHEMA)),
   iceServers: s.described(
     'The STUN servers. TURN servers are available from GET /v1/turn, which needs a pass',
-    s.list(IceServer),
+    s.list(IceServerSchema),
   ),
   turn: s.optional(
     s.described('Present if GET /v1/turn returns additional ICE servers', s.only(true)),

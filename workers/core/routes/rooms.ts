@@ -1,6 +1,5 @@
-// The route that opens a room's WebSocket. For groups, the hidden rooms in which the peers of a
-// topic meet, it also adds the member's coarse location and network to the join frame (see
-// protocol/core/room/origin.ts).
+// The route that opens a room's WebSocket. For the groups of a topic, it also adds the member's
+// coarse location and network to the join frame (see protocol/core/room/origin.ts).
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -12,8 +11,8 @@ import {
   REGION_HEADER,
 } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
+import { keyedHash } from '../admission-context.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
-import { keyedHash } from '../keyed-hash.ts'
 import { getCfProperties, getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'

@@ -2,20 +2,24 @@
 // docs/reference/settings.md is generated. Durable Objects read the settings that they need
 // themselves, because they start independently of the Worker.
 
+import { DEFAULT_AUDIENCE, TOKEN_SECRET_LENGTH_MIN } from '../../../protocol/core/access/access.ts'
+import { ACCESS_LEASE_MS as accessLeaseSetting } from '../../../protocol/core/access/lease.ts'
 import { optionalSecret } from '../../../protocol/core/admission/keys.ts'
 import {
   FREE_PASSES_PER_HOUR as DEFAULT_FREE_PASSES_PER_HOUR,
   PROOF_OF_WORK_BITS as DEFAULT_PROOF_OF_WORK_BITS,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../../protocol/core/admission/limits.ts'
+import { parseJsonFields } from '../../../protocol/core/base/json.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
-import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
+import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import {
   BUDGET_SCALE_SETTING,
   USER_BUDGET_SCALE_SETTING,
 } from '../../../protocol/core/edge/budget/limits.ts'
 import { SOCKETS_PER_ADDRESS_SETTING } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
+import { isRegion, REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
 import { type NamedEdge, parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   isAsn,
@@ -36,17 +40,62 @@ import {
 } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ROOM_SETTINGS } from '../../../protocol/core/room/server/config.ts'
 import { PATH_CENTS_MAX as DEFAULT_PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { ACCESS_SETTINGS } from '../access/settings.ts'
 import { FEATURES as featuresSetting } from '../optional-features.ts'
-import {
-  parseCents,
-  parseCollector,
-  parseHeaders,
-  parseIceServersSetting,
-  parseShare,
-  parseTurnRegions,
-  parseTurnUrls,
-} from './parsers.ts'
+
+/** The settings that restrict an edge to users who have a token. */
+const ACCESS_SETTINGS = {
+  TOKEN_JWKS_URL: text<string>(
+    'URL of the public keys for ES256 and EdDSA tokens. Like `TOKEN_SECRET`, setting it makes the edge require tokens',
+    {
+      default: '',
+      requirement: 'must be an https: address',
+      parse: (raw) => (raw === '' || isTrustworthy(raw) ? raw : undefined),
+    },
+  ),
+  TOKEN_AUDIENCE: text<string>(
+    'The `aud` claim that tokens verified with `TOKEN_JWKS_URL` must have',
+    {
+      default: DEFAULT_AUDIENCE,
+      requirement: 'must be a name or an address, without spaces',
+      parse: (raw) => (/^\S+$/.test(raw) ? raw : undefined),
+    },
+  ),
+  ACCESS_LEASE_MS: accessLeaseSetting,
+  TOKEN_SECRET: secret(
+    'Key with which your server signs access tokens. Setting it closes the edge to users without a token',
+    requireStrongSecret,
+  ),
+  // As a secret, this list stays out of wrangler.toml, and `wrangler secret put` can change it.
+  TOKENS_REVOKED: secret(
+    'Revoked user ids and token ids (`jti`), separated by commas',
+    (_name, raw) => parseIds(raw),
+  ),
+}
+
+/** Throws its own error, because the usual message for an invalid setting quotes the value. */
+function requireStrongSecret(name: string, raw: string): string {
+  if (raw !== '' && raw.length < TOKEN_SECRET_LENGTH_MIN) {
+    throw new RangeError(`${name} must have at least ${TOKEN_SECRET_LENGTH_MIN} characters`)
+  }
+
+  return raw
+}
+
+function parseIds(raw: string): ReadonlySet<string> {
+  const ids = raw.split(',').map((id) => id.trim())
+  return new Set(ids.filter((id) => id !== ''))
+}
+
+/**
+ * Keys fetched over plain HTTP could be replaced in transit, so plain HTTP is allowed only for
+ * localhost.
+ */
+function isTrustworthy(address: string): boolean {
+  const { protocol, hostname } = URL.parse(address) ?? {}
+  const isLocal = hostname === 'localhost' || hostname === '127.0.0.1'
+
+  return protocol === 'https:' || (protocol === 'http:' && isLocal)
+}
 
 function rateSetting(description: string, perSecond: number) {
   return integer(description, { default: perSecond, min: 0, max: 1_000_000 })
@@ -332,4 +381,111 @@ function parseBearerToken(name: string, raw: string): string | undefined {
 function parseOptionalSecret(name: string, raw: string): string | undefined {
   const isSet = optionalSecret(name, raw) !== undefined // Throws if the secret is too weak.
   return isSet ? raw : undefined
+}
+
+// ---- parsers of structured values ---------------------------------------------------------------
+
+// Each returns undefined if the value is invalid.
+
+const PORT_MAX = 65_535
+/** An IPv6 address in brackets or any other host, and an optional port, which is captured. */
+const HOST_AND_PORT = String.raw`(?:\[[0-9a-f:.]+\]|[^\s[\]/?#@:]+)(?::(\d{1,5}))?`
+const STUN = new RegExp(`^stuns?:${HOST_AND_PORT}$`, 'i')
+const TURN = new RegExp(`^turns?:${HOST_AND_PORT}(?:\\?transport=(?:udp|tcp))?$`, 'i')
+
+export const isStunUrl = (url: string) => matchesWithValidPort(STUN.exec(url))
+export const isTurnUrl = (url: string) => matchesWithValidPort(TURN.exec(url))
+
+/** Returns undefined unless every browser accepts the list of servers. */
+function parseIceServersSetting(value: unknown): readonly IceServer[] | undefined {
+  const servers = parseIceServers(value)
+  return servers?.every(isValidIceServer) ? servers : undefined
+}
+
+/**
+ * Browsers refuse TURN servers without a user name and a password. Unknown fields are invalid, too,
+ * because they are probably mistakes.
+ */
+function isValidIceServer({ urls, username, credential, ...unknownFields }: IceServer): boolean {
+  const hasCredentials = Boolean(username && credential)
+  const isValid = (url: string) => isStunUrl(url) || (hasCredentials && isTurnUrl(url))
+
+  return [urls].flat().every(isValid) && Object.keys(unknownFields).length === 0
+}
+
+function matchesWithValidPort(match: RegExpExecArray | null): boolean {
+  if (match === null) {
+    return false
+  }
+
+  const [, port] = match
+  return port === undefined || (Number(port) >= 1 && Number(port) <= PORT_MAX)
+}
+
+/**
+ * Parses the address to which traces are sent. It must be empty, or an HTTP URL without
+ * credentials, because those belong in the headers.
+ */
+function parseCollector(text: string): string | undefined {
+  if (text === '') {
+    return text
+  }
+
+  const { protocol = '', username, password } = URL.parse(text) ?? {}
+  const isHttp = protocol === 'http:' || protocol === 'https:'
+  const hasCredentials = Boolean(username || password)
+
+  return isHttp && !hasCredentials ? text : undefined
+}
+
+function parseShare(text: string): number | undefined {
+  const share = Number(text)
+  return share >= 0 && share <= 1 ? share : undefined
+}
+
+function parseCents(text: string): number | undefined {
+  return /^\d{1,9}(\.\d+)?$/.test(text) ? Number(text) : undefined
+}
+
+/** Unlike the other parsers, this one throws, with an error that does not quote the secret. */
+function parseHeaders(name: string, text: string): Readonly<Record<string, string>> {
+  if (text === '') {
+    return {}
+  }
+
+  const headers = parseJsonFields(text) as Record<string, string> | undefined
+  const hasOnlyStrings =
+    headers !== undefined && Object.values(headers).every((value) => typeof value === 'string')
+  // The `Headers` constructor throws if a name or a value is not valid in HTTP.
+  if (hasOnlyStrings && unlessThrown(() => new Headers(headers))) {
+    return headers
+  }
+
+  throw new RangeError(`${name} must be JSON: an object of header names and their values`)
+}
+
+/** Parses a list such as `a.example=weur,b.example=apac`. */
+function parseTurnRegions(text: string): ReadonlyMap<string, Region> | undefined {
+  const regions = new Map<string, Region>()
+  const entries = text === '' ? [] : text.split(',')
+
+  for (const entry of entries) {
+    const [, host, region = ''] = /^\s*([^\s=]+)=(\w+)\s*$/.exec(entry) ?? []
+    if (host === undefined || !isRegion(region)) {
+      return undefined
+    }
+
+    regions.set(host.toLowerCase(), region)
+  }
+
+  return regions
+}
+
+function parseTurnUrls(text: string): readonly string[] | undefined {
+  if (text === '') {
+    return []
+  }
+
+  const urls = text.split(',').map((url) => url.trim())
+  return urls.every(isTurnUrl) ? urls : undefined
 }

@@ -4,17 +4,26 @@
 // docs/decisions/0008-transports.md.
 //
 // The response that opens a tunnel streams events to the client. The client's later requests may
-// reach any isolate, so they pass through the tunnel's *inbox*, a Durable Object that forwards them
-// to the request that holds the stream. They carry the tunnel's *key* (tunnel-key.ts).
+// reach any isolate, so they pass through the tunnel's inbox, a Durable Object that forwards them
+// to the request that holds the stream. They carry the tunnel's key.
 
+import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { GOODBYE, TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
+import { keyedHash } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse, wasRefused } from '../refusal.ts'
 import * as s from '../schema.ts'
 import { getBody } from '../validation.ts'
-import { streamRefusal } from './refusal-stream.ts'
-import { type InboxMessage, Tunnel, type TunnelHost, type Upgrade } from './tunnel.ts'
-import { hasGenuineKey, parseAuthorization, signTunnelKey } from './tunnel-key.ts'
+import {
+  type InboxMessage,
+  streamRefusal,
+  Tunnel,
+  type TunnelHost,
+  type Upgrade,
+} from './tunnel.ts'
 
 /**
  * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers,
@@ -203,4 +212,45 @@ async function forward(c: EdgeContext, inboxId: string, message: InboxMessage): 
   const inbox = c.env.TUNNEL_INBOXES.getByName(inboxId)
   const isOpen = await inbox.forward(JSON.stringify(message))
   return isOpen ? c.body(null, 204) : refuseClosed(c)
+}
+
+// ---- the tunnel's key ---------------------------------------------------------------------------
+
+// It consists of the id of the tunnel's inbox, and a MAC of that id.
+
+/** Matches `Bearer <inbox id>.<mac>.<target>`. The key is the first two of those parts. */
+const AUTHORIZATION = new RegExp(String.raw`^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|${GOODBYE})$`)
+
+interface Authorization {
+  readonly key: string
+  readonly inboxId: string
+  /** The number of the socket that the request is for, or the word that closes them all. */
+  readonly target: number | typeof GOODBYE
+}
+
+/** A malformed header yields an empty key, which is never genuine. */
+function parseAuthorization(c: EdgeContext): Authorization {
+  const header = c.req.header('Authorization') ?? ''
+  const [, key = '', inboxId = '', target] = AUTHORIZATION.exec(header) ?? []
+
+  return { key, inboxId, target: target === GOODBYE ? GOODBYE : Number(target) }
+}
+
+async function hasGenuineKey(c: EdgeContext): Promise<boolean> {
+  const { key, inboxId } = parseAuthorization(c)
+  const expected = await signTunnelKey(c, inboxId)
+
+  return equalMacs(utf8(key), utf8(expected))
+}
+
+/**
+ * Returns the key of the tunnel whose inbox has this id. The key is signed, so that a request with
+ * a forged key cannot create an inbox object.
+ *
+ * The signature also covers the settings that decide who is admitted. A deploy that changes them
+ * thus invalidates the key, because the tunnel would still open sockets under the old rules.
+ */
+async function signTunnelKey(c: EdgeContext, id: string): Promise<string> {
+  const mac = await keyedHash(c.env, `tunnel ${id} ${admissionFingerprint(c.env)}`)
+  return `${id}.${toBase64url(mac)}`
 }

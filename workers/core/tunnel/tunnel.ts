@@ -1,23 +1,31 @@
 // One open tunnel, which carries a client's sockets over HTTP where WebSockets are blocked.
 // routes.ts creates it, and it lives in the request whose response streams events to the client.
-// The client's later requests may reach any isolate, so a Durable Object, the tunnel's *inbox*,
-// forwards them to us.
+// The client's later requests arrive through the tunnel's inbox.
 //
 // All tunnels of an isolate share one limit on buffered data. When it is exceeded, the tunnel that
-// has been behind the longest is *evicted*: it loses its buffers, and closes soon afterwards.
+// has been behind the longest is evicted: it loses its buffers, and closes soon afterwards.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
   BROKEN,
+  decodeEvent,
+  encodeEvent,
+  LineSplitter,
   TUNNEL_ADMISSION_PERIOD_MS,
+  TUNNEL_EVENT_LENGTH_MAX,
+  TUNNEL_HEARTBEAT_MS,
   TUNNEL_SOCKETS_MAX,
+  TUNNELS_BUFFERED_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { CLOSE_NORMAL, CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_NORMAL,
+  CLOSE_RECONNECTING,
+  CLOSE_REVOKED,
+  KEEP_ALIVE_PING,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { logFailure } from '../metrics/log.ts'
-import { BufferUsage } from './buffer-usage.ts'
-import { CarriedSocket, type CloseReason, FIRST_SOCKET } from './carried-socket.ts'
-import { EventStream } from './event-stream.ts'
 
 /** The request that the client's WebSocket would have made. */
 export interface Upgrade {
@@ -53,8 +61,9 @@ export interface TunnelHost {
  */
 const GOODBYE_WAIT_MS = 1_000
 
-/** All tunnels of this isolate share it. */
-const bufferUsage = new BufferUsage<Tunnel>()
+/** The buffered characters of this isolate's tunnels, in the order in which they fell behind. */
+const bufferedLengths = new Map<Tunnel, number>()
+let bufferedTotal = 0
 
 export class Tunnel {
   readonly #host: TunnelHost
@@ -231,17 +240,24 @@ export class Tunnel {
       buffered += carried.bufferedLength
     }
 
-    bufferUsage.set(this, buffered)
+    bufferedTotal += buffered - (bufferedLengths.get(this) ?? 0)
+    if (buffered === 0) {
+      bufferedLengths.delete(this)
+    } else {
+      bufferedLengths.set(this, buffered)
+    }
   }
 
   /** Call this after a buffer has grown. It may evict any tunnel, including this one. */
   #enforceBufferLimit(): void {
     this.#updateUsage()
 
-    let longestBehind = bufferUsage.findHolderToEvict()
-    while (longestBehind !== undefined) {
+    for (const longestBehind of bufferedLengths.keys()) {
+      if (bufferedTotal <= TUNNELS_BUFFERED_MAX) {
+        return
+      }
+
       longestBehind.#evict()
-      longestBehind = bufferUsage.findHolderToEvict()
     }
   }
 
@@ -273,5 +289,206 @@ export class Tunnel {
 function closeIfOpen(webSocket: WebSocket, code: number): void {
   if (webSocket.readyState === WebSocket.OPEN) {
     webSocket.close(code)
+  }
+}
+
+/**
+ * Answers a request for a tunnel whose first socket the edge has refused. Such a socket only sends
+ * its reason and closes, so we stream those events to the client and open no tunnel.
+ */
+export function streamRefusal(refused: WebSocket): ReadableStream<Uint8Array> {
+  const carried = new CarriedSocket()
+  const stream = new EventStream({ onCancel: () => carried.close(CLOSE_RECONNECTING) })
+
+  carried.attach(refused, {
+    onMessage: (message) => stream.push({ socket: FIRST_SOCKET, message }),
+    onClose({ code, reason }) {
+      carried.close(CLOSE_RECONNECTING)
+      stream.push({ socket: FIRST_SOCKET, code, reason })
+      stream.end()
+    },
+  })
+
+  return stream.body
+}
+
+// ---- one socket ---------------------------------------------------------------------------------
+
+// The Worker holds the client's end of a real WebSocket, and passes messages between the two.
+
+/** The client refers to each socket by a number. This is the one with which a tunnel is opened. */
+const FIRST_SOCKET = 0
+
+interface CloseReason {
+  readonly code: number
+  readonly reason: string
+}
+
+interface SocketListener {
+  onMessage(message: string | Uint8Array): void
+  onClose(reason: CloseReason): void
+}
+
+class CarriedSocket {
+  /** Undefined while the socket is being opened. */
+  #webSocket: WebSocket | undefined
+  /** The client posts one event per line, and a line may continue in its next request. */
+  readonly #postedLines = new LineSplitter()
+
+  get bufferedLength(): number {
+    return this.#postedLines.bufferedLength
+  }
+
+  attach(webSocket: WebSocket, listener: SocketListener): void {
+    this.#webSocket = webSocket
+    webSocket.binaryType = 'arraybuffer'
+    webSocket.accept()
+
+    webSocket.addEventListener('message', ({ data }) =>
+      listener.onMessage(typeof data === 'string' ? data : new Uint8Array(data)),
+    )
+    webSocket.addEventListener('close', ({ code, reason }) => listener.onClose({ code, reason }))
+    webSocket.addEventListener('error', () => listener.onClose(BROKEN))
+  }
+
+  /** Sends the messages that the client has posted. Returns a close code if the socket must end. */
+  forwardPosted(text: string): number | undefined {
+    if (this.#webSocket === undefined) {
+      return undefined
+    }
+
+    let hasPinged = false
+    for (const line of this.#postedLines.push(text)) {
+      // Anything other than a message is a close event or malformed, and ends the socket.
+      const event = decodeEvent(line)
+      if (event === undefined || !('message' in event)) {
+        return toCloseCode(event !== undefined && 'code' in event ? event.code : undefined)
+      }
+
+      // The platform answers pings itself, bypassing the object's rate limits, so we forward at
+      // most one per request.
+      if (event.message === KEEP_ALIVE_PING) {
+        if (hasPinged) {
+          continue
+        }
+
+        hasPinged = true
+      }
+
+      try {
+        this.#webSocket.send(event.message as string | Uint8Array<ArrayBuffer>)
+      } catch {
+        return undefined // The socket is closing. Its close event follows.
+      }
+    }
+
+    return this.bufferedLength > TUNNEL_EVENT_LENGTH_MAX ? CLOSE_RECONNECTING : undefined
+  }
+
+  dropBuffer(): void {
+    this.#postedLines.clear()
+  }
+
+  close(code: number): void {
+    if (this.#webSocket?.readyState === WebSocket.OPEN) {
+      this.#webSocket.close(code)
+    }
+  }
+}
+
+/** Unless the client has announced that it is leaving, its room must wait for it to reconnect. */
+function toCloseCode(clientCode: number | undefined): number {
+  const isLeaving = clientCode === CLOSE_NORMAL || clientCode === CLOSE_REVOKED
+  return isLeaving ? clientCode : CLOSE_RECONNECTING
+}
+
+// ---- the response body --------------------------------------------------------------------------
+
+// Server-sent events wait in our own queue until the client reads them, so that they can be counted
+// and dropped.
+
+/** A server-sent comment, which clients ignore. */
+const HEARTBEAT = ':\n\n'
+
+interface StreamListener {
+  /** Called right before each write to the client, including heartbeats and the end. */
+  onWrite?(): void
+  /** Called when the stream has ended, and the client has read everything. */
+  onFinished?(): void
+  /** Called when the client has stopped reading. */
+  onCancel(): void
+}
+
+class EventStream {
+  readonly body: ReadableStream<Uint8Array>
+  readonly #listener: StreamListener
+  #unread: string[] = []
+  #unreadLength = 0
+  #hasEnded = false
+  #wakeReader = () => {}
+
+  constructor(listener: StreamListener) {
+    this.#listener = listener
+    this.body = new ReadableStream<Uint8Array>(
+      { pull: (controller) => this.#pull(controller), cancel: () => listener.onCancel() },
+      { highWaterMark: 0 },
+    )
+  }
+
+  /** The number of characters that the client has not read yet. */
+  get unreadLength(): number {
+    return this.#unreadLength
+  }
+
+  /** Queues an event, unless the stream has ended. */
+  push(event: TunnelEvent): void {
+    if (this.#hasEnded) {
+      return
+    }
+
+    const text = `data: ${encodeEvent(event)}\n`
+    this.#unread.push(text)
+    this.#unreadLength += text.length
+    this.#wakeReader()
+  }
+
+  /** Ends the stream after the events that are queued. */
+  end(): void {
+    this.#hasEnded = true
+    this.#wakeReader()
+  }
+
+  /** Drops the queued events and ends the stream. It wakes nothing, so any request may call it. */
+  discard(): void {
+    this.#hasEnded = true
+    this.#unread = []
+    this.#unreadLength = 0
+  }
+
+  /** Hands over only one event, because data that the runtime has pulled is no longer counted. */
+  async #pull(controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
+    if (this.#unread.length === 0 && !this.#hasEnded) {
+      await this.#waitForEventOrHeartbeat()
+    }
+
+    const text = this.#unread.shift()
+    this.#unreadLength -= text?.length ?? 0
+    this.#listener.onWrite?.()
+
+    if (text === undefined && this.#hasEnded) {
+      this.#listener.onFinished?.()
+      controller.close()
+    } else {
+      controller.enqueue(utf8(text ?? HEARTBEAT))
+    }
+  }
+
+  async #waitForEventOrHeartbeat(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const timer = setTimeout(() => resolve(), TUNNEL_HEARTBEAT_MS)
+    this.#wakeReader = resolve
+
+    await promise
+    clearTimeout(timer)
   }
 }

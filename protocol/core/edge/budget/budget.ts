@@ -1,21 +1,20 @@
 // Charges the writes of the Worker and the Durable Objects to the storage budgets. Each network's
-// totals are kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request
-// to the ledger for part of a budget.
-//
-// To reduce calls to the ledger, each isolate holds an *allowance* for each payer: the amount that
-// it has drawn but not yet spent (allowance.ts). Everything is drawn before it is spent, so no
-// budget is ever exceeded. A draw may include an *advance*, an extra amount for later writes.
+// totals are kept in a ledger (machine.ts), which the `budget` service hosts. To reduce calls to
+// the ledger, each isolate holds an allowance for each payer. Everything is drawn before it is
+// spent, so no budget is ever exceeded.
 //
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
+import { isClosedEdge } from '../../admission/fingerprint.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
+import { DEFAULT_NETWORK } from '../../base/names.ts'
 import { SerialQueue } from '../../base/promises.ts'
 import { type Remote, type ServiceEnv, serviceClient } from '../service-object.ts'
-import { Allowance } from './allowance.ts'
-import { REFUSAL_CACHE_MS } from './limits.ts'
+import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
 import {
   type Amount,
   type Cost,
+  covers,
   type Draw,
   isGranted,
   NOTHING,
@@ -220,8 +219,8 @@ export class Budget {
 
       allowance.undoSpend(cost, shortfall)
 
-      // A write that revokes access may use the payer's reserve (reserves.ts). A reserve can be
-      // refilled at any moment, so we do not remember the refusal of such a write.
+      // A write that revokes access may use the payer's reserve. A reserve can be refilled at any
+      // moment, so we do not remember the refusal of such a write.
       if (!splitAccount(payer).mayUseReserve) {
         allowance.rememberRefusal({ ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS })
       }
@@ -243,5 +242,104 @@ export class Budget {
     isolateState.allowances.set(key, allowance)
 
     return allowance
+  }
+}
+
+/**
+ * Decides whose budgets pay for a network's writes. On a closed edge, each network pays for itself.
+ * On an open one, anyone can write in any network, so separate budgets would protect nobody, and a
+ * pattern in NETWORKS would let strangers invent as many as they like. There, all networks share
+ * the budgets of the default one.
+ */
+export function chargedNetwork(env: object, network: string): string {
+  return isClosedEdge(env) ? network : DEFAULT_NETWORK
+}
+
+// ---- allowances ---------------------------------------------------------------------------------
+
+// An allowance exists only in memory, so what is left of it is wasted when the isolate ends. To
+// keep that waste small, a payer's first draw covers only the current write. Each later draw also
+// requests an advance: half of what the payer has spent here so far, up to `ADVANCE_MAX`.
+//
+// Rows and bytes are counted separately, so an allowance can lack one and have the other.
+
+/** What to request from the ledger for a payment that the allowance does not cover. */
+export interface Shortfall {
+  /** The part of the cost that the allowance could not pay. */
+  readonly missing: Amount
+  /** The extra amount that refills the allowance for later writes. */
+  readonly advance: Amount
+}
+
+interface LedgerRefusal {
+  /** The amount that the ledger refused to grant. */
+  readonly missing: Amount
+  /** Describes the budget that has run out. */
+  readonly exhausted: string
+  readonly untilMs: number
+}
+
+class Allowance {
+  #unspent = NOTHING
+  #spent = NOTHING
+  #lastRefusal: LedgerRefusal | undefined
+
+  /**
+   * Deducts a cost at once, so that other requests cannot spend the same amount while we wait for
+   * the ledger. Returns undefined if the allowance has covered all of it.
+   */
+  spendAvailable(cost: Amount): Shortfall | undefined {
+    const isCovered = covers(this.#unspent, cost)
+    const missing = minus(cost, this.#unspent)
+    const refillTo = targetAllowance(this.#spent)
+
+    this.#unspent = minus(this.#unspent, cost)
+    this.#spent = plus(this.#spent, cost)
+
+    return isCovered ? undefined : { missing, advance: minus(refillTo, this.#unspent) }
+  }
+
+  /** Undoes `spendAvailable`, after the ledger has refused the missing part. */
+  undoSpend(cost: Amount, { missing }: Shortfall): void {
+    this.#unspent = plus(this.#unspent, minus(cost, missing))
+    this.#spent = minus(this.#spent, cost)
+  }
+
+  /** Takes back a cost that was paid in full. */
+  refund(cost: Amount): void {
+    this.#unspent = plus(this.#unspent, cost)
+    this.#spent = minus(this.#spent, cost)
+  }
+
+  addAdvance(advance: Amount): void {
+    this.#unspent = plus(this.#unspent, advance)
+  }
+
+  rememberRefusal(refusal: LedgerRefusal): void {
+    this.#lastRefusal = refusal
+  }
+
+  /** Returns the ledger's recent refusal, if this cost would need at least as large a draw. */
+  findRefusal(cost: Amount, nowMs: number): LedgerRefusal | undefined {
+    const refusal = this.#lastRefusal
+    if (refusal === undefined || refusal.untilMs <= nowMs) {
+      return undefined
+    }
+
+    // If we would lack at least as much as the ledger has just refused, asking again is pointless.
+    return covers(minus(cost, this.#unspent), refusal.missing) ? refusal : undefined
+  }
+}
+
+/** Subtracts `b` from `a`, but never goes below zero. */
+function minus(a: Amount, b: Amount): Amount {
+  return { rows: Math.max(0, a.rows - b.rows), bytes: Math.max(0, a.bytes - b.bytes) }
+}
+
+/** Returns how much to hold in advance for a payer that has spent this much in this isolate. */
+function targetAllowance(spent: Amount): Amount {
+  return {
+    rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
+    bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
   }
 }

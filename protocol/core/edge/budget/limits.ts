@@ -1,8 +1,5 @@
 // The size of the daily budgets. The defaults fit Cloudflare's Free plan, which allows 100,000
 // written rows a day and 5 GB of storage. On a closed edge, each network has budgets of its own.
-//
-// A *payer* is the account that is charged for a write: an IP address, or a user who has logged in.
-// The *ledger* (machine.ts) keeps the totals.
 
 import { text } from '../settings/setting-types.ts'
 
@@ -61,11 +58,7 @@ export const NETWORK_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
  * plan's limits.
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
-/**
- * A payer's *reserve* is what it may still write after a budget is used up, but only to take access
- * away from someone, such as the thief of a device. It is enough to move about 250 documents to a
- * new identity.
- */
+/** This is enough to move about 250 documents to a new identity. */
 export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
 export const NETWORK_RESERVE = { rows: 10_000, bytes: 60 * MB } as const

@@ -1,35 +1,60 @@
 // The ledger of one network's storage budgets, which put a ceiling on what clients can make the
 // edge write (docs/decisions/0003-abuse.md).
 //
-// Every write is paid for in advance by a *payer*, which is an address or a user who has logged in.
-// The ledger counts the rows and bytes of each payer and of the whole network, and never grants
-// more than what remains of their budgets (daily-budgets.ts). Like Cloudflare's own quotas, these
-// counts are reset at 00:00 UTC. The ledger also remembers on which day the granted bytes expire,
-// so that it can bound the total that is stored.
+// Every write is paid for in advance by a payer. The ledger counts the rows and bytes of each payer
+// and of the whole network, and never grants more than what remains of their budgets. Like
+// Cloudflare's own quotas, these counts are reset at 00:00 UTC. The ledger also remembers on which
+// day the granted bytes expire, so that it can bound the total that is stored.
 //
-// A user must always be able to revoke access, for example that of a stolen device. Such writes may
-// exceed the budgets by drawing on the payer's *reserve*, or else on a credit that the
-// application's server has granted (reserves.ts).
-//
-// A *draw* is a request for part of a budget. The whole state is one small value, so a draw costs
-// one written row. The ledger charges that row to the payer too.
+// The whole state is one small value, so a draw costs one written row. The ledger charges that row
+// to the payer too.
 
 import { DAY_MS } from '../../base/units.ts'
-import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
-import { DailyBudgets } from './daily-budgets.ts'
-import { type Scales, TYPICAL_WRITE } from './limits.ts'
-import { type PackedAccount, splitAccount } from './payer.ts'
 import {
-  drawCredit,
-  drawReserve,
-  grantCredit,
-  type RefillReason,
-  type ReserveState,
-  refillReserve,
-  unusedReserves,
-} from './reserves.ts'
+  ASSUMED_LIFETIME_DAYS,
+  NETWORK_BUDGET,
+  NETWORK_RESERVE,
+  PAYER_BUDGET,
+  PAYER_RESERVE,
+  PAYER_SHARE_MIN,
+  RATIONED_BYTES,
+  REFILLS_PER_DAY,
+  type Scales,
+  SHRINK_THRESHOLD,
+  STORED_BYTES_MAX,
+  TYPICAL_WRITE,
+} from './limits.ts'
+import { type PackedAccount, splitAccount } from './payer.ts'
 
-export { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
+export interface Amount {
+  /**
+   * Written rows as Cloudflare counts them, including the writes needed to delete the data later.
+   */
+  readonly rows: number
+  readonly bytes: number
+}
+
+export interface Cost extends Amount {
+  /** How long the bytes are expected to stay in storage. */
+  readonly retentionDays: number
+}
+
+export const NOTHING: Amount = { rows: 0, bytes: 0 }
+
+export function plus(a: Amount, b: Amount): Amount {
+  return { rows: a.rows + b.rows, bytes: a.bytes + b.bytes }
+}
+
+function times({ rows, bytes }: Amount, factor: number): Amount {
+  return { rows: rows * factor, bytes: bytes * factor }
+}
+
+/** Returns true if `budget` has enough rows and enough bytes for `amount`. */
+export function covers(budget: Amount, amount: Amount): boolean {
+  return budget.rows >= amount.rows && budget.bytes >= amount.bytes
+}
+
+// ---- the ledger ---------------------------------------------------------------------------------
 
 /** A backup does not record when its data expires, so the ledger assumes this lifetime. */
 const RESTORED_DAYS = 30
@@ -256,4 +281,207 @@ export class Ledger {
       }
     }
   }
+}
+
+// ---- what may be written today ------------------------------------------------------------------
+
+// The budgets of the network and of each payer start at the amounts in limits.ts, multiplied by the
+// operator's `Scales`, and shrink for two reasons:
+//
+// - Full storage must not block all writes for months. As storage fills up, all byte budgets
+//   therefore shrink to a sustainable rate.
+// - A few payers must not use up the day for everyone. As the network's budget runs out, each
+//   payer's budget therefore shrinks, which stops the heavy ones and leaves the rest to light ones.
+//
+// Each reason gives a factor of at most 1. The storage factor applies only to bytes:
+//
+//   network's budget = NETWORK_BUDGET × network's scale × storage factor
+//   payer's budget   = PAYER_BUDGET   × payer's scale   × storage factor × payer factor
+
+class DailyBudgets {
+  /** Multiplies all byte budgets. It falls below 1 when storage is nearly full. */
+  readonly storageFactor: number
+  /** What all payers together may write today. */
+  readonly network: Amount
+  /** What one payer may write today, as long as the network's budget is plentiful. */
+  readonly fullPayerBudget: Amount
+  readonly #payerFactorMin: number
+
+  /** `earlierBytes` is what is still in storage from earlier days. */
+  constructor(scales: Scales, earlierBytes: number) {
+    this.storageFactor = computeStorageFactor(earlierBytes / scales.network)
+    this.network = this.#fitToStorage(times(NETWORK_BUDGET, scales.network))
+    this.fullPayerBudget = this.#fitToStorage(times(PAYER_BUDGET, scales.payer))
+
+    // Every payer keeps a small amount that does not grow with its budget, so we cancel a scale
+    // above 1. Dividing by a smaller scale could raise the factor above 1.
+    this.#payerFactorMin = PAYER_SHARE_MIN / Math.max(1, scales.payer)
+  }
+
+  /** Returns what one payer may write today, once all payers together have written `total`. */
+  payerBudget(total: Amount): Amount {
+    const { rowsFactor, bytesFactor } = this.#payerFactors(total)
+    const { rows, bytes } = this.fullPayerBudget
+    return { rows: rows * rowsFactor, bytes: bytes * bytesFactor }
+  }
+
+  /** Returns the fraction of its usual rows or bytes that a payer gets, whichever is smaller. */
+  payerShare(total: Amount): number {
+    const { rowsFactor, bytesFactor } = this.#payerFactors(total)
+    return Math.min(rowsFactor, this.storageFactor * bytesFactor)
+  }
+
+  #fitToStorage({ rows, bytes }: Amount): Amount {
+    return { rows, bytes: bytes * this.storageFactor }
+  }
+
+  #payerFactors(total: Amount): { rowsFactor: number; bytesFactor: number } {
+    return {
+      rowsFactor: this.#payerFactor(total.rows / this.network.rows),
+      bytesFactor: this.#payerFactor(total.bytes / this.network.bytes),
+    }
+  }
+
+  /** Returns how much of its budget a payer gets when this much of the network's is used. */
+  #payerFactor(usedFraction: number): number {
+    // `headroom` is 1 until `SHRINK_THRESHOLD` is reached, and then falls to 0.
+    const unusedFraction = Math.max(0, 1 - usedFraction)
+    const headroom = Math.min(1, unusedFraction / (1 - SHRINK_THRESHOLD))
+
+    // The square makes budgets fall quickly at first, so that more is left for light payers.
+    return Math.max(headroom ** 2, this.#payerFactorMin)
+  }
+}
+
+/**
+ * Returns the fraction of the usual daily bytes that storage can take today.
+ *
+ * The last `RATIONED_BYTES` of storage are set aside and handed out in equal daily rations. Today
+ * may use one ration, plus whatever is free in the rest of storage. For example, once that rest is
+ * full, only the ration of 5.5 MB is left of the usual 400 MB, which is a factor of 0.014. All
+ * amounts here are those of a network with a scale of 1.
+ */
+function computeStorageFactor(earlierBytes: number): number {
+  // The rations must last for today, and until the data that is stored today has expired.
+  const rationBytes = RATIONED_BYTES / (ASSUMED_LIFETIME_DAYS + 1)
+  const freeBytes = Math.max(0, STORED_BYTES_MAX - RATIONED_BYTES - earlierBytes)
+
+  return Math.min(1, (freeBytes + rationBytes) / NETWORK_BUDGET.bytes)
+}
+
+// ---- reserves and credits -----------------------------------------------------------------------
+
+// Someone who steals a user's device could spend the user's budget, so that the user cannot afford
+// to revoke its access. Once the ordinary budget has run out, writes that revoke access may
+// therefore fall back on a small reserve, which no others can touch.
+//
+// The thief could use up the reserve too, so it is refilled when the user signs the thief out. As a
+// last resort, the application's server can give a user a credit. That is one more reserve, which
+// does not count towards the limit that all reserves share.
+
+/** The part of the ledger's state that concerns reserves. It is reset every day. */
+interface ReserveState {
+  /** What has been drawn from all reserves today. */
+  reserveTotal: Amount
+  /** Keyed by account id. */
+  reserves: Map<number, Reserve>
+  /** How much of its credit each account has used. An account without a credit has no entry. */
+  credits: Map<number, Amount>
+}
+
+interface Reserve {
+  /** What has been drawn since the last refill. */
+  readonly used: Amount
+  /** The revocations that have refilled this reserve today. */
+  readonly refills: readonly RefillReason[]
+}
+
+/** Describes how a user has revoked access, for example that of a stolen device. */
+interface RefillReason {
+  /**
+   * What was revoked. A user logs in on each device, and each login obtains short-lived tokens. A
+   * thief who is logged in can get new tokens, so only ending the logins locks that thief out.
+   */
+  readonly cause: 'tokens' | 'logins'
+  /** If one login has ended all the others, this identifies it by the time at which it began. */
+  readonly sparedLoginMs?: number | undefined
+}
+
+const UNUSED_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
+
+function unusedReserves(): ReserveState {
+  return { reserveTotal: NOTHING, reserves: new Map(), credits: new Map() }
+}
+
+/**
+ * Draws on the account's reserve. Returns false if it, or the network's, has too little left.
+ * Both limits are multiplied by `scales`, which the operator sets to suit their plan.
+ */
+function drawReserve(
+  state: ReserveState,
+  accountId: number,
+  amount: Amount,
+  scales: Scales,
+): boolean {
+  const reserve = state.reserves.get(accountId) ?? UNUSED_RESERVE
+  const used = plus(reserve.used, amount)
+  const total = plus(state.reserveTotal, amount)
+
+  const fitsAccount = covers(times(PAYER_RESERVE, scales.payer), used)
+  const fitsNetwork = covers(times(NETWORK_RESERVE, scales.network), total)
+  if (!fitsAccount || !fitsNetwork) {
+    return false
+  }
+
+  state.reserves.set(accountId, { ...reserve, used })
+  state.reserveTotal = total
+  return true
+}
+
+/** Refills the account's reserve. Returns false if the revocation does not earn a refill. */
+function refillReserve(
+  state: ReserveState,
+  accountId: number,
+  revocation: RefillReason,
+): boolean {
+  const { used, refills } = state.reserves.get(accountId) ?? UNUSED_RESERVE
+  if (used.rows === 0) {
+    return false // An unused reserve must not cost a refill.
+  }
+
+  // Refills are limited, because a thief can ask for them too. Each cause has its own limit, so a
+  // thief who keeps revoking tokens cannot use up the refills for ending the logins.
+  const sameCause = refills.filter(({ cause }) => cause === revocation.cause)
+  if (sameCause.length >= REFILLS_PER_DAY) {
+    return false
+  }
+
+  // A login gets only one refill, however often it ends the others.
+  const login = revocation.sparedLoginMs
+  if (login !== undefined && sameCause.some(({ sparedLoginMs }) => sparedLoginMs === login)) {
+    return false
+  }
+
+  state.reserves.set(accountId, { used: NOTHING, refills: [...refills, revocation] })
+  return true
+}
+
+/** Gives the account an unused credit, in place of any earlier one. */
+function grantCredit({ credits }: ReserveState, accountId: number): void {
+  const used = NOTHING
+  credits.set(accountId, used)
+}
+
+/**
+ * Draws on the account's credit, if it has one. A credit is not scaled, because replacing a stolen
+ * identity takes the same writes on every plan.
+ */
+function drawCredit({ credits }: ReserveState, accountId: number, amount: Amount): boolean {
+  const used = credits.get(accountId)
+  if (used === undefined || !covers(PAYER_RESERVE, plus(used, amount))) {
+    return false
+  }
+
+  credits.set(accountId, plus(used, amount))
+  return true
 }

@@ -1,6 +1,5 @@
-// Says who is charged for a write to storage. That is usually an *account*, which stands for an IP
-// address or for a user who has logged in. A write that revokes access may also draw on the
-// account's *reserve* (reserves.ts).
+// Says who is charged for a write to storage. That is usually an account, which stands for an IP
+// address or for a user who has logged in.
 
 import { PAYER_ACCOUNTS } from './limits.ts'
 

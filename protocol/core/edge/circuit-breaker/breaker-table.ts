@@ -17,8 +17,9 @@ import {
   type CallCounts,
   type CallOutcome,
   CircuitBreaker,
+  CLASS_CALLS_MIN,
+  OBJECT_CALLS_MIN,
 } from './circuit-breaker.ts'
-import { CLASS_CALLS_MIN, OBJECT_CALLS_MIN } from './thresholds.ts'
 
 /**
  * Maximum number of per-object breakers for each class in an isolate, at about 1 KiB each. The
@@ -78,10 +79,7 @@ export class BreakerTable {
     }
   }
 
-  /**
-   * Reports the end of a call, first to the class's breaker and then to the object's own. A call is
-   * *bad* if it has failed or was too slow.
-   */
+  /** Reports the end of a call, first to the class's breaker and then to the object's own. */
   record(
     { name, atClassBreaker, atOwnBreaker }: BreakerPermit,
     outcome: CallOutcome,

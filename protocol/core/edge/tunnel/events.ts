@@ -4,7 +4,7 @@
 //
 // A tunnel can carry several sockets, which the client numbers from 0. The edge puts the socket's
 // number into each event. The client puts it into each request's Authorization header, after the
-// *key*, which is the credential that the edge has issued for this tunnel.
+// key that the edge has issued for this tunnel.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { parseJsonFields } from '../../base/json.ts'

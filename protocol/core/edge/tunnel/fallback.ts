@@ -1,6 +1,5 @@
-// While its network blocks WebSockets, a client carries its sockets over HTTP in *tunnels*, each of
-// which can hold several. This file decides when the client *probes* for a way back by opening a
-// test WebSocket, and how many tunnels it keeps. See docs/decisions/0008-transports.md.
+// While a client carries its sockets in tunnels, this decides when it probes for a way back by
+// opening a test WebSocket, and how many tunnels it keeps. See docs/decisions/0008-transports.md.
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { Machine } from '../../base/machine-interface.ts'

@@ -1,13 +1,13 @@
 // Tests the standard trace formats: the W3C `traceparent` header and the body of an OTLP export.
 
 import { describe, expect, it } from 'vitest'
-import { exportRequest } from '../../../../protocol/core/edge/trace/otlp.ts'
 import {
+  exportRequest,
   formatTraceparent,
   newSpanId,
   newTraceId,
   parseTraceparent,
-} from '../../../../protocol/core/edge/trace/trace-context.ts'
+} from '../../../../protocol/core/edge/trace.ts'
 
 const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736'
 const SPAN = '00f067aa0ba902b7'

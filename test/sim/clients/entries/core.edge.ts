@@ -2,10 +2,10 @@
 // product, and its exports are an `EdgeCode` (workerd.ts). Features add to `routes` and `objects`.
 
 import { SignalingRoom } from '../../../../durable-objects/core/signaling-room.ts'
-import { checkRoute } from '../../../../workers/core/route-checks.ts'
 import { bootstrapRoute } from '../../../../workers/core/routes/bootstrap.ts'
 import { roomRoutes } from '../../../../workers/core/routes/rooms.ts'
 import { settings } from '../../../../workers/core/settings/settings.ts'
+import { checkRoute } from '../../../../workers/core/validation.ts'
 import { bareWorker } from '../bare-worker.ts'
 
 export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }

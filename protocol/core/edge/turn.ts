@@ -1,4 +1,5 @@
-// Rate limits, timeouts and renewal times for TURN credentials.
+// Rate limits, timeouts and renewal times for TURN credentials, and the addresses of Cloudflare's
+// TURN service.
 
 /**
  * The rate limit for credential requests, per peer and isolate. A client needs one request per
@@ -34,3 +35,10 @@ export const TURN_AWAITED_MS = 2_000
  * connection is replaced once per credential lifetime.
  */
 export const TURN_LIFETIME_MS = 3_600_000
+
+/** From developers.cloudflare.com/realtime/turn/generate-credentials, 2026-12. */
+export const TURN_API_BASE = 'https://rtc.live.cloudflare.com/v1'
+
+export function turnCredentialsUrl(base: string, keyId: string): string {
+  return `${base}/turn/keys/${encodeURIComponent(keyId)}/credentials/generate-ice-servers`
+}
