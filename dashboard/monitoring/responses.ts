@@ -7,8 +7,8 @@ import type { Ban } from '../admin/blacklist/requests.ts'
 import type { KnownPeer } from './known-peers.ts'
 
 export type { HistoryPoint } from '../../protocol/monitoring/health.ts'
-export type { HealthStatus } from '../../protocol/monitoring/health-status.ts'
-export type { QueueStats } from '../../protocol/monitoring/queue-stats.ts'
+export type { HealthStatus } from '../../protocol/monitoring/health.ts'
+export type { QueueStats } from '../../protocol/monitoring/health.ts'
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }

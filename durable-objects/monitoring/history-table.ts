@@ -1,10 +1,9 @@
-// Stores the history of the metrics service: *counts* of events for each minute, hour and day. The
-// length of a row's period is its *step*. A minute's row may also hold *gauges*, which are samples
-// of the current state, such as the number of connections.
+// Stores the history of the metrics service: the counts of each minute, hour and day. The length of
+// a row's period is its step. A minute's row may also hold a sample of the gauges.
 //
-// A report writes only the row for the current minute. The first report of a new hour *rolls up*
-// the finished minutes, which adds them to the rows for their hour and their day, and deletes old
-// rows. The history therefore needs no alarm, and an idle deployment costs nothing.
+// A report writes only the row for the current minute. The first report of a new hour rolls up the
+// finished minutes, which adds them to the rows for their hour and their day, and deletes old rows.
+// The history therefore needs no alarm, and an idle deployment costs nothing.
 //
 // The table is created by the first write. Until then, `#tables.read()` returns undefined. A time
 // range includes `fromMs` and excludes `untilMs`.

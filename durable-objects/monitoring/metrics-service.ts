@@ -2,46 +2,59 @@
 // isolates report to it, and the routes below /network/ read from it. It never calls another
 // object. docs/decisions/0023-metrics-and-backups.md describes the costs.
 //
-// A report has *gauges*, which describe its source's current state, and may have *counts* of events
-// since the last one. The database rows that it writes are charged to a *payer*, the client that
-// caused it. If that payer has no allowance left, the report is not lost. It waits in a single
-// shared row (state-row.ts), which is saved within a minute.
+// The database rows that a report writes are charged to its payer. If that payer has no allowance
+// left, the report is not lost. It waits in the state row (state-row.ts), which is saved within a
+// minute.
 
+import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { readScales, type ScaleSettings } from '../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
-import type {
-  Metrics,
-  SourceId,
-  SourceKind,
-  SourceService,
-  SourceState,
+import {
+  addMetrics,
+  type Metrics,
+  type SourceId,
+  type SourceKind,
+  type SourceService,
+  type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
-import type { Attempt, PairKey } from '../../protocol/monitoring/attempts.ts'
-import { computeHealth } from '../../protocol/monitoring/health.ts'
+import {
+  type Attempt,
+  attemptPairKey,
+  type PairKey,
+  rarelyWorkingUntilMs,
+  withVote,
+} from '../../protocol/monitoring/attempts.ts'
+import {
+  computeClientQueues,
+  computeHealth,
+  computeMailStats,
+} from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
-import { countMembers, countSources } from '../../protocol/monitoring/metrics.ts'
-import { findPeer } from '../../protocol/monitoring/peer-detail.ts'
-import { distinctPeers, findPeerRooms } from '../../protocol/monitoring/peers.ts'
-import { computeClientQueues, computeMailStats } from '../../protocol/monitoring/queue-stats.ts'
+import { countMembers, countSources, readMetric } from '../../protocol/monitoring/metrics.ts'
 import type { ReportedRoom } from '../../protocol/monitoring/room-detail.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
-import { buildTopology } from '../../protocol/monitoring/topology.ts'
+import {
+  buildTopology,
+  distinctPeers,
+  findPeer,
+  findPeerRooms,
+} from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
-import { Allowances } from './allowances.ts'
-import { listRarelyWorking, recordAttempts } from './attempt-table.ts'
-import { BufferedRows } from './buffered-rows.ts'
 import { HistoryTable, startOfStep } from './history-table.ts'
-import { HistoryWriter } from './history-writer.ts'
 import { migrations } from './migrations/index.ts'
-import { SourceTable } from './source-table.ts'
-import { StateRow } from './state-row.ts'
-import { SumCache, sumCacheLifetimeMs } from './sum-cache.ts'
-import { type NetworkCounts, NO_NETWORK, WaitingCounts } from './waiting-counts.ts'
+import { attempts } from './schema.ts'
+import { SourceTable, sumCacheLifetimeMs } from './source-table.ts'
+import { Allowances, type NetworkCounts, NO_NETWORK, StateRow, WaitingCounts } from './state-row.ts'
+
+/** Minimum interval between two checks of the alert thresholds. */
+const ALERT_CHECK_MS = 5_000
+/** Sampling reads a row for each room, so a network with this many is sampled once a minute. */
+const MANY_ROOMS = 50
 
 /** The rows charged for storing a source's gauges. */
 const ROWS_PER_SOURCE = 1
@@ -64,24 +77,20 @@ export class MetricsService implements SourceService, MetricsApi {
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
-  readonly #sumCache: SumCache
-  readonly #historyWriter: HistoryWriter
+  #alertsCheckedAtMs = 0
 
   constructor(ctx: DurableObjectState, env: Settings) {
     const tables = new Tables(ctx.storage, migrations)
     const stateRow = new StateRow(ctx.storage.kv)
-    const bufferedRows = new BufferedRows(stateRow)
 
     this.#env = env
     this.#tables = tables
     this.#stateRow = stateRow
     this.#allowances = new Allowances(stateRow, readScales(env).payer)
     this.#waitingCounts = new WaitingCounts(stateRow)
-    this.#sources = new SourceTable(tables, bufferedRows, stateRow)
-    this.#sumCache = new SumCache(this.#sources, bufferedRows, stateRow)
+    this.#sources = new SourceTable(tables, stateRow)
     this.#history = new HistoryTable(tables)
     this.#alerting = new Alerting(ctx, stateRow, this.#history, env.ALERT_URL)
-    this.#historyWriter = new HistoryWriter(tables, this.#history, this.#sources, this.#alerting)
   }
 
   // ---- reports ----------------------------------------------------------------------------------
@@ -116,7 +125,7 @@ export class MetricsService implements SourceService, MetricsApi {
       // The history also keeps a sample of the summed gauges of each network's rooms. We renew it
       // when one of those rooms has reported.
       const shouldSampleRooms = reporter.kind === 'room' && due.network === reporter.network
-      this.#historyWriter.write(due, { shouldSampleRooms })
+      this.#writeHistory(due, { shouldSampleRooms })
     }
   }
 
@@ -132,7 +141,7 @@ export class MetricsService implements SourceService, MetricsApi {
       : this.#waitingCounts.addUnpaid(NO_NETWORK, counts, nowMs)
 
     for (const due of dueCounts) {
-      this.#historyWriter.write(due)
+      this.#writeHistory(due)
     }
 
     if (!isPaid) {
@@ -145,6 +154,37 @@ export class MetricsService implements SourceService, MetricsApi {
     recordAttempts(this.#tables, paidAttempts, nowMs)
 
     return listRarelyWorking(this.#tables, nowMs)
+  }
+
+  /**
+   * Adds counts to the current minute. The service has no timer for its upkeep, so these writes
+   * also trigger the hourly clean-up and the check of the alert thresholds.
+   */
+  #writeHistory({ network, counts }: NetworkCounts, { shouldSampleRooms = false } = {}): void {
+    const nowMs = Date.now()
+
+    // Once an hour, the history rolls its minutes up into hours. We then prune the other tables.
+    const hasRolledUp = this.#history.rollUp(nowMs)
+    if (hasRolledUp) {
+      this.#sources.deleteExpired(nowMs)
+      pruneAttempts(this.#tables)
+    }
+
+    const minute = this.#history.readForUpdate(MINUTE_MS, nowMs, network)
+    addMetrics(minute.counts, counts)
+
+    const hasSampleOfManyRooms = minute.gauges !== null && countSources(minute.gauges) >= MANY_ROOMS
+    if (shouldSampleRooms && !hasSampleOfManyRooms) {
+      minute.gauges = this.#sources.sum('room', network, nowMs)
+    }
+    this.#history.save(minute)
+
+    // A report with errors always triggers a check, because the next one may be hours away.
+    const hasErrors = readMetric(counts, 'errors') > 0
+    if (hasErrors || nowMs - this.#alertsCheckedAtMs >= ALERT_CHECK_MS) {
+      this.#alertsCheckedAtMs = nowMs
+      this.#alerting.check(nowMs)
+    }
   }
 
   raiseAlert(alert: RaisedAlert): void {
@@ -162,13 +202,13 @@ export class MetricsService implements SourceService, MetricsApi {
     const untilMs = nowMs + 1 // The end is exclusive, and a minute may have begun just now.
 
     // There can be very many mailboxes and shards, so their sums come from a cache.
-    const mailboxSum = this.#sumCache.getSum('mailbox', network, nowMs)
+    const mailboxSum = this.#sources.cachedSum('mailbox', network, nowMs)
     const roomSum = this.#sources.sum('room', network, nowMs)
     const healthInputs = {
       rooms: this.#readRooms(network, nowMs),
       roomSum,
       mailboxSum,
-      shardSum: this.#sumCache.getSum('shard', network, nowMs),
+      shardSum: this.#sources.cachedSum('shard', network, nowMs),
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, untilMs, network),
     }
 
@@ -229,4 +269,62 @@ export class MetricsService implements SourceService, MetricsApi {
   #readRooms(network: string, nowMs: number) {
     return this.#sources.all('room', network, nowMs) as Iterable<ReportedRoom>
   }
+}
+
+// ---- attempts to connect directly ---------------------------------------------------------------
+
+// Each pair of providers and NAT types (protocol/monitoring/attempts.ts) has one row, with its
+// votes.
+
+/**
+ * Maximum number of pairs in the table. Above this limit, the least recently reported pairs are
+ * dropped, and peers that match them try direct connections again.
+ */
+const ATTEMPT_PAIRS_MAX = 2_000
+
+/** Adds each attempt to the votes of its pair. */
+function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): void {
+  const db = tables.write()
+  for (const [pair, pairAttempts] of Map.groupBy(reported, attemptPairKey)) {
+    let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
+    for (const attempt of pairAttempts) {
+      votes = withVote(votes, attempt, nowMs)
+    }
+
+    // A pair that works is stored with null, which keeps it out of the table's partial index.
+    const untilMs = rarelyWorkingUntilMs(votes, nowMs)
+    const columns = {
+      reportedAtMs: nowMs,
+      rarelyWorkingUntilMs: untilMs === undefined ? null : Math.round(untilMs),
+      votes,
+    }
+
+    db.insert(attempts)
+      .values({ pair, ...columns })
+      .onConflictDoUpdate({ target: attempts.pair, set: columns })
+      .run()
+  }
+}
+
+/** Returns the pairs for which direct connections are currently expected to fail. */
+function listRarelyWorking(tables: Tables, nowMs: number): PairKey[] {
+  const rarelyWorking = tables
+    .write()
+    .select({ pair: attempts.pair })
+    .from(attempts)
+    .where(gt(attempts.rarelyWorkingUntilMs, nowMs))
+
+  return rarelyWorking.all().map(({ pair }) => pair)
+}
+
+/** Keeps only the most recently reported pairs. This scans the table, so it runs once an hour. */
+function pruneAttempts(tables: Tables): void {
+  const db = tables.write()
+  const newest = db
+    .select({ pair: attempts.pair })
+    .from(attempts)
+    .orderBy(desc(attempts.reportedAtMs))
+  db.delete(attempts)
+    .where(notInArray(attempts.pair, newest.limit(ATTEMPT_PAIRS_MAX)))
+    .run()
 }

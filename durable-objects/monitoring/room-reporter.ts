@@ -1,30 +1,51 @@
 // Connects a signaling room to its monitor (protocol/monitoring/room-monitor.ts), which collects
-// the room's metrics, and uploads them to the metrics service.
+// the room's metrics, and uploads its summaries to the metrics service. An upload is charged to the
+// client that caused it.
 //
-// Members send the room two kinds of message: a periodic *report* of their traffic and links, and
-// their *condition*, which is their own view of their health. The room combines these with its own
-// events into a *summary* for the service.
-//
-// Each client may make the service write only so many rows a day. An upload is charged to the
-// client that caused it, which is its *payer*.
+// While the room hibernates, the monitor's state lives in a note on each member's socket, which
+// needs no storage. The first member's note also holds the state of the room.
 
 import type { Access } from '../../protocol/core/access/access.ts'
 import { WAITING_ROOM_PREFIX } from '../../protocol/core/access/login.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
+import { toHex } from '../../protocol/core/base/encoding.ts'
 import type { SourceId, SourceState } from '../../protocol/core/edge/metrics.ts'
+import type { Span } from '../../protocol/core/edge/trace.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
+import { encodeNote, type Note } from '../../protocol/monitoring/member-reports.ts'
 import type { RegionName } from '../../protocol/monitoring/room-detail.ts'
 import { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
-import { NO_TELEMETRY, tryDecodeTelemetry } from '../../protocol/monitoring/telemetry.ts'
+import {
+  NO_TELEMETRY,
+  type ReportedSpan,
+  tryDecodeTelemetry,
+} from '../../protocol/monitoring/telemetry.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
-import { exportClientSpans } from './client-spans.ts'
-import { countEffect } from './effect-counts.ts'
-import { NoteStore } from './note-store.ts'
+import { exportSpans, type TraceSettings } from '../core/tracing.ts'
+
+/**
+ * Minimum interval at which a busy room saves its counts. The interval is short, because a pending
+ * timer keeps the room awake and billed.
+ */
+const SAVE_EVERY_MS = 10
+
+/** Drop reasons that count as failed deliveries. All other reasons count as refusals. */
+const UNDELIVERED_REASONS: ReadonlySet<DropReason> = new Set<DropReason>([
+  'no-such-member',
+  'slow-receiver',
+])
+/** Frames that the room relays from one member to others. */
+const RELAYED_FRAMES: ReadonlySet<number | undefined> = new Set([
+  FRAME.relay,
+  FRAME.broadcast,
+  FRAME.logged,
+])
 
 /**
  * Uploads are rate-limited. Large rooms have long summaries and should send them less often, so an
@@ -42,8 +63,8 @@ class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
   readonly #uploader: MetricsReporter
   readonly #monitor: RoomMonitor
-  /** Lets the monitor's state survive hibernation, in a *note* on each member's socket. */
-  readonly #notes: NoteStore
+  #savedAtMs = 0
+  #isSaveScheduled = false
 
   constructor(room: ObservedRoom) {
     const source: SourceId = { kind: 'room', network: room.network, name: getRoomName(room) }
@@ -52,10 +73,9 @@ class RoomReporter implements RoomObserver {
     this.#room = room
     this.#uploader = new MetricsReporter(room.env as MetricsEnv, source, () => this.#takeSummary())
     this.#monitor = new RoomMonitor(this.#uploader.everyMs, { isGroup })
-    this.#notes = new NoteStore(room, this.#monitor)
 
     for (const member of room.members()) {
-      this.#notes.restore(member)
+      this.#restoreNote(member)
     }
 
     // A room that wakes after the edge's settings have changed closes its sockets. We get no
@@ -100,7 +120,7 @@ class RoomReporter implements RoomObserver {
       return 'rate-limited'
     }
 
-    this.#notes.saveMemberAndRoom(from)
+    this.#saveMemberAndRoom(from)
     exportClientSpans(this.#room, spans, region, nowMs)
     return undefined
   }
@@ -115,7 +135,7 @@ class RoomReporter implements RoomObserver {
       return outcome
     }
 
-    this.#notes.saveMemberAndRoom(from)
+    this.#saveMemberAndRoom(from)
 
     if (outcome === 'changed') {
       this.#scheduleUpload(from)
@@ -142,11 +162,11 @@ class RoomReporter implements RoomObserver {
         }
 
         // A member that resumes has a new socket, which has no note yet.
-        this.#notes.saveMemberAndRoom(effect.member)
+        this.#saveMemberAndRoom(effect.member)
       } else if (effect.kind === 'remove') {
         causeOfUpload = effect.member
         this.#recordRemoval(effect, nowMs)
-      } else if (countEffect(this.#monitor, effect)) {
+      } else if (this.#countEffect(effect)) {
         haveCountsChanged = true
       }
     }
@@ -159,16 +179,92 @@ class RoomReporter implements RoomObserver {
     }
 
     if (haveCountsChanged || causeOfUpload !== undefined) {
-      this.#notes.saveRoomStateSoon(nowMs)
+      this.#saveRoomStateSoon(nowMs)
+    }
+  }
+
+  /** Counts relayed messages, refusals and failed deliveries. Returns true if it has counted one. */
+  #countEffect(effect: RoomEffect): boolean {
+    switch (effect.kind) {
+      case 'send':
+      case 'sendAll':
+        if (!RELAYED_FRAMES.has(effect.frame[0])) {
+          return false
+        }
+
+        this.#monitor.count('messages')
+        this.#monitor.count('bytes', effect.frame.length)
+        return true
+
+      case 'refuseJoin':
+        this.#monitor.count(`refused ${effect.code}`)
+        return true
+
+      case 'drop':
+        if (UNDELIVERED_REASONS.has(effect.reason)) {
+          this.#monitor.count('dropped', effect.times)
+        } else {
+          this.#monitor.count(`refused ${effect.reason}`)
+        }
+        return true
+
+      default:
+        return false
     }
   }
 
   #recordRemoval({ member, reason }: Extract<RoomEffect, { kind: 'remove' }>, nowMs: number): void {
     // If this member's close event woke the room, the constructor did not see its note.
-    this.#notes.restore(member)
+    this.#restoreNote(member)
 
     const wasLost = reason === 'lost' || reason === 'vanished'
     this.#monitor.removeMember(member, wasLost ? 'lost' : 'left', nowMs)
+  }
+
+  // ---- hibernation ------------------------------------------------------------------------------
+
+  /** Gives the monitor back what was saved in the member's socket. */
+  #restoreNote(member: Member): void {
+    const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
+    this.#monitor.restoreNote(member.address, note)
+  }
+
+  /** Saves the state of the room, at most once per `SAVE_EVERY_MS`. */
+  #saveRoomStateSoon(nowMs: number): void {
+    if (this.#isSaveScheduled) {
+      return
+    }
+
+    if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) {
+      this.#saveRoomState()
+      return
+    }
+
+    this.#isSaveScheduled = true
+    setTimeout(() => {
+      this.#isSaveScheduled = false
+      this.#saveRoomState()
+    }, SAVE_EVERY_MS)
+  }
+
+  /** Saves what a member has reported, and also the state of the room. */
+  #saveMemberAndRoom(member: Member): void {
+    // The first member's note is written together with the state of the room.
+    const [first] = this.#room.members()
+    if (member !== first) {
+      this.#room.saveNote(member, encodeNote(this.#monitor.createNote(member.address)))
+    }
+
+    this.#saveRoomState()
+  }
+
+  #saveRoomState(): void {
+    const [first] = this.#room.members()
+    if (first !== undefined) {
+      this.#room.saveNote(first, encodeNote(this.#monitor.createNoteWithRoomState(first.address)))
+    }
+
+    this.#savedAtMs = Date.now()
   }
 
   // ---- uploads ----------------------------------------------------------------------------------
@@ -198,7 +294,7 @@ class RoomReporter implements RoomObserver {
 
     // Taking a summary resets the counts in it. We save that, so that they are not sent twice.
     const summary = this.#monitor.takeSummary(members, Date.now())
-    this.#notes.saveRoomState()
+    this.#saveRoomState()
     return summary
   }
 
@@ -216,4 +312,46 @@ class RoomReporter implements RoomObserver {
 /** A room's Durable Object is named `<network>/<room>`. The result keeps any password tag. */
 function getRoomName({ ctx, network }: ObservedRoom): string {
   return (ctx.id.name ?? '').slice(`${network}/`.length)
+}
+
+/** Sends the spans to the collector in the background, unless tracing is off. */
+function exportClientSpans(
+  room: Pick<ObservedRoom, 'ctx' | 'env'>,
+  reported: readonly ReportedSpan[],
+  region: string,
+  nowMs: number,
+): void {
+  const settings = room.env as TraceSettings
+  if (reported.length > 0 && Number(settings.TRACE_SAMPLE) > 0) {
+    const spans = reported.map((span) => toTraceSpan(span, region, nowMs))
+    room.ctx.waitUntil(exportSpans(settings, 'waypost-client', spans))
+  }
+}
+
+/**
+ * Converts a span that a client has reported for one message into a trace span. The sender's span
+ * takes its id from the message's id, so that the receivers can name it as their parent. For
+ * privacy, spans contain no peer ids.
+ */
+function toTraceSpan(span: ReportedSpan, region: string, nowMs: number): Span {
+  const { id, type, isSender, outcome, agoMs } = span
+  const receiving = type === 'task' ? 'run' : 'receive'
+  const senderSpanId = toHex(id.subarray(0, 8))
+
+  return {
+    traceId: toHex(id),
+    spanId: isSender ? senderSpanId : toHex(crypto.getRandomValues(new Uint8Array(8))),
+    parentSpanId: isSender ? undefined : senderSpanId,
+    name: `${isSender ? 'send' : receiving} ${type}`,
+    kind: isSender ? 'client' : 'server',
+    beganAtMs: nowMs - agoMs,
+    endedAtMs: Math.min(nowMs, nowMs - agoMs + span.durationMs),
+    failed: outcome === 'failed',
+    attributes: {
+      'waypost.region': region,
+      'waypost.message.type': type,
+      'waypost.message.size': span.bytes,
+      ...((outcome === 'direct' || outcome === 'relay') && { 'waypost.via': outcome }),
+    },
+  }
 }

@@ -1,6 +1,5 @@
-// The tables of the metrics service. A report has *gauges*, which describe the current state of its
-// source, and may have *counts* of events. Each report writes one row of `sources`, of `history`,
-// or of both, so neither table has a secondary index, which would add billed row writes.
+// The tables of the metrics service. Each report writes one row of `sources`, of `history`, or of
+// both, so neither table has a secondary index, which would add billed row writes.
 
 import { sql } from 'drizzle-orm'
 import { index, integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'

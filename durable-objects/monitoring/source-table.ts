@@ -1,13 +1,12 @@
-// Stores the last report of each *source* (a room, mailbox, shard or topic) for the metrics
-// service, and adds up their *gauges*, the numbers that describe each source's current state.
+// Stores the last report of each source for the metrics service, and adds up their gauges.
 //
-// Each client may cause only so many row writes a day. A report beyond that allowance is
-// *deferred*: it is kept in a buffer instead of the table. Every read combines the two, and a
-// deferred report supersedes its source's row in the table.
+// A report beyond its payer's allowance is deferred: it is kept in a buffer instead of the table.
+// Every read combines the two, and a deferred report supersedes its source's row in the table.
 //
 // The table is created by the first write. Until then, `#tables.read()` returns undefined.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   addMetrics,
   type Metrics,
@@ -15,30 +14,69 @@ import {
   type SourceKind,
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
+import { countSources } from '../../protocol/monitoring/metrics.ts'
 import { type Tables, upsert } from '../core/tables.ts'
-import type { BufferedRows, RowId, SourceRow } from './buffered-rows.ts'
 import { sources as table } from './schema.ts'
 import type { StateRow } from './state-row.ts'
+
+/**
+ * The state row holds 2 MB, and a character can take two bytes. If the JSON of the buffered rows
+ * exceeds this length, the oldest are dropped.
+ */
+const JSON_LENGTH_MAX = 900_000
+
+type SourceRow = typeof table.$inferSelect
+
+interface RowId {
+  readonly kind: string
+  readonly network: string
+  readonly name: string
+}
+
+function toKey({ kind, network, name }: RowId): string {
+  return `${kind}/${network}/${name}`
+}
+
+/** A sum of this many sources or fewer is cheap, and is not cached. */
+const UNCACHED_SOURCES_MAX = 100
+/**
+ * A sum is cached for this long per source, up to an hour. With up to 18,000 sources, summing
+ * therefore costs at most five row reads per second, however often the sum is requested.
+ */
+const LIFETIME_PER_SOURCE_MS = 200
+
+export function sumCacheLifetimeMs(sourceCount: number): number {
+  if (sourceCount <= UNCACHED_SOURCES_MAX) {
+    return 0
+  }
+
+  return Math.min(HOUR_MS, sourceCount * LIFETIME_PER_SOURCE_MS)
+}
 
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
 const PAGE_ROWS = 100
 
 export class SourceTable {
   readonly #tables: Tables
-  readonly #deferred: BufferedRows
-  /** The database row in which `#deferred` is stored. */
   readonly #stateRow: StateRow
+  /** Deferred reports and cached sums, oldest first. They are stored together, in the state row. */
+  readonly #buffered: Map<string, SourceRow>
   #upsert: ReturnType<typeof upsert> | undefined
 
-  constructor(tables: Tables, deferred: BufferedRows, stateRow: StateRow) {
+  constructor(tables: Tables, stateRow: StateRow) {
     this.#tables = tables
-    this.#deferred = deferred
     this.#stateRow = stateRow
+
+    const saved = stateRow.restore(
+      { sources: new Map<string, SourceRow>() },
+      { beforeSave: () => this.#dropOldestBuffered() },
+    )
+    this.#buffered = saved.sources
   }
 
   /** Stores a report, replacing any deferred one. A report without gauges removes its source. */
   put(id: SourceId, state: SourceState, nowMs: number): void {
-    const wasDeferred = this.#deferred.delete(id)
+    const wasDeferred = this.#buffered.delete(toKey(id))
     if (wasDeferred) {
       this.#stateRow.saveSoon()
     }
@@ -61,9 +99,9 @@ export class SourceTable {
     // A removal needs an entry only if there is a stored row for it to hide.
     const isRemoval = state.gauges === undefined
     if (isRemoval && !this.#isStored(id)) {
-      this.#deferred.delete(id)
+      this.#buffered.delete(toKey(id))
     } else {
-      this.#deferred.set(toRow(id, state, nowMs))
+      this.#buffer(toRow(id, state, nowMs))
     }
   }
 
@@ -89,7 +127,7 @@ export class SourceTable {
     const query = this.#tables.read()?.selectDistinct({ network: table.network }).from(table)
     const stored = query?.where(eq(table.kind, kind)).all() ?? []
 
-    return new Set([...stored, ...this.#deferred.list(kind)].map(({ network }) => network))
+    return new Set([...stored, ...this.#listBuffered(kind)].map(({ network }) => network))
   }
 
   /** Adds up the gauges of all sources of a kind. The added gauge `sources` is their number. */
@@ -111,6 +149,32 @@ export class SourceTable {
   }
 
   /**
+   * Like `sum`, for mailboxes and shards. They persist while nobody is online, so there can be very
+   * many, and each costs a billed row read. The cached sum must survive hibernation, but a row of
+   * its own would be a billed write, so it is buffered in the form of a report.
+   */
+  cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
+    const rowId = { kind: 'sum', network, name: kind }
+    const cached = this.#buffered.get(toKey(rowId))
+    if (cached !== undefined && nowMs < cached.expiresAtMs) {
+      return cached.gauges
+    }
+
+    const sum = this.sum(kind, network, nowMs)
+    const lifetimeMs = sumCacheLifetimeMs(countSources(sum))
+    if (lifetimeMs > 0) {
+      const expiresAtMs = nowMs + lifetimeMs
+      this.#buffer({ ...rowId, gauges: sum, detail: null, reportedAtMs: nowMs, expiresAtMs })
+
+      // If no save is due now, we do not schedule one. The sum may then be lost in hibernation,
+      // which only means that it is computed again.
+      this.#stateRow.saveIfDue()
+    }
+
+    return sum
+  }
+
+  /**
    * Deletes the rows of expired rooms and topics. Mailboxes and shards never expire, so their rows
    * are not scanned.
    */
@@ -124,13 +188,35 @@ export class SourceTable {
   }
 
   #isSuperseded(row: RowId): boolean {
-    return this.#deferred.get(row) !== undefined
+    return this.#buffered.has(toKey(row))
   }
 
   #listDeferred(kind: SourceKind, network: string, nowMs: number): SourceRow[] {
-    return this.#deferred
-      .list(kind)
-      .filter((row) => row.network === network && row.expiresAtMs > nowMs)
+    return this.#listBuffered(kind).filter(
+      (row) => row.network === network && row.expiresAtMs > nowMs,
+    )
+  }
+
+  #listBuffered(kind: SourceKind): SourceRow[] {
+    return [...this.#buffered.values()].filter((row) => row.kind === kind)
+  }
+
+  /** Adds a row as the newest, replacing any with the same id. */
+  #buffer(row: SourceRow): void {
+    this.#buffered.delete(toKey(row))
+    this.#buffered.set(toKey(row), row)
+  }
+
+  /** Keeps as many of the newest rows as fit. */
+  #dropOldestBuffered(): void {
+    let length = 0
+
+    for (const [key, row] of [...this.#buffered].reverse()) {
+      length += key.length + JSON.stringify(row).length
+      if (length > JSON_LENGTH_MAX) {
+        this.#buffered.delete(key)
+      }
+    }
   }
 }
 

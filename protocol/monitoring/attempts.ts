@@ -1,7 +1,7 @@
 // Finds out which direct connections almost never succeed, so that clients can skip those attempts.
 //
-// Each of an attempt's two *ends* has an internet provider and a NAT type. Attempts that agree in
-// these at both ends belong to the same *pair*. Clients can lie, so their reports count as *votes*:
+// Each of an attempt's two ends has an internet provider and a NAT type. Attempts that agree in
+// these at both ends belong to the same pair. Clients can lie, so their reports count as votes:
 // each address prefix has one vote per pair, whichever end of the attempt it was on.
 
 import type { Payer } from '../core/edge/budget/payer.ts'

@@ -1,23 +1,30 @@
-// Builds the response of /network/health from a network's metrics. Rooms, mailboxes and DHT shards
-// report to the metrics service once per *period* (`everyMs`). Their *gauges* are current values,
-// such as the number of members, and their *counts* are the events since the previous report.
+// Builds the responses of /network/health and /network/queue/stats from a network's metrics.
+// `everyMs` is the reporting period.
 
+import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { evaluateHealth, successRate, type Verdict } from './health-status.ts'
+import { MAIL_REFUSALS } from '../mail/put-request.ts'
+import {
+  DEGRADED,
+  HEALTHY,
+  type QueueDepth,
+  SUCCESS_MESSAGES_MIN,
+  totalDepth,
+} from './condition.ts'
 import { periodInWholeMinutesMs, roomLifetimeMs } from './limits.ts'
 import {
   countMembers,
   countSources,
   fractionOrNull,
+  listLabels,
   listLargestFirst,
   readMetric,
   readPercentile,
 } from './metrics.ts'
-import { distinctPeers } from './peers.ts'
-import { type ClientQueues, computeClientQueues } from './queue-stats.ts'
 import type { PeerStatus, ReportedRoom } from './room-detail.ts'
+import { distinctPeers } from './topology.ts'
 
 /**
  * Number of reporting periods over which health is evaluated. The window is at least two minutes
@@ -97,7 +104,7 @@ export interface NetworkHealth extends Verdict {
   readonly peers: number
   readonly peerStatus: Record<PeerStatus, number>
   readonly rooms: number
-  /** A topic's mesh is made up of hidden rooms called groups. These are their totals. */
+  /** The totals of the topics' groups. */
   readonly meshes: { readonly groups: number; readonly members: number }
   readonly links: LinkSummary & {
     /** The links that only one of their two ends has reported. */
@@ -293,4 +300,170 @@ function buildHistory(
 
 function minutesInWindow(minutes: readonly Minute[], endMs: number, windowMs: number): Minute[] {
   return minutes.filter(({ atMs }) => atMs <= endMs && atMs > endMs - windowMs)
+}
+
+// ---- the status ---------------------------------------------------------------------------------
+
+// A network is rated as healthy, degraded or unhealthy, from its delivery rate and its latency.
+
+export const HEALTH_STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
+export type HealthStatus = (typeof HEALTH_STATUSES)[number]
+
+/** Maximum median and p95 round-trip times of a healthy network. */
+const RTT_MEDIAN_HEALTHY_MS = HEALTHY.roundTripMs
+const RTT_P95_HEALTHY_MS = 1_500
+
+interface Deliveries {
+  readonly delivered: number
+  readonly failed: number
+}
+
+/** The measurements from which a network's status is derived. */
+export interface Evidence extends Deliveries {
+  /** False if the operator has turned off the reports of rooms. */
+  readonly expectsReports: boolean
+  readonly hasReports: boolean
+  readonly medianRttMs: number | null
+  readonly p95RttMs: number | null
+}
+
+interface Verdict {
+  readonly status: HealthStatus
+  /** The reasons for the status, as sentences. */
+  readonly reasons: string[]
+}
+
+export function evaluateHealth(evidence: Evidence): Verdict {
+  const { expectsReports, hasReports, medianRttMs, p95RttMs } = evidence
+  if (!expectsReports) {
+    return { status: 'unknown', reasons: ['Rooms do not report, because REPORT_EVERY_MS is 0.'] }
+  }
+
+  // This runs in a Durable Object that has just read its storage, so the edge itself works.
+  if (!hasReports) {
+    return { status: 'healthy', reasons: ['The edge is up, and no room has reported recently.'] }
+  }
+
+  const success = successRate(evidence) ?? 1
+  const isMedianSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS
+  const isTailSlow = (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
+  const isSlow = isMedianSlow || isTailSlow
+  const reasons = [describeDelivery(evidence), describeLatency(evidence, isSlow)]
+
+  if (success < DEGRADED.success) {
+    return { status: 'unhealthy', reasons }
+  }
+
+  const isDegraded = isSlow || success < HEALTHY.success
+  return { status: isDegraded ? 'degraded' : 'healthy', reasons }
+}
+
+function describeDelivery(evidence: Evidence): string {
+  const messages = evidence.delivered + evidence.failed
+  const success = successRate(evidence)
+  if (success === null) {
+    return `Peers reported ${messages} messages, too few to evaluate the delivery rate.`
+  }
+
+  // Rounded down, so that only complete success reads 100 %.
+  const percent = Math.floor(success * 1_000) / 10
+  return `${percent} % of the ${messages} messages that peers reported were delivered.`
+}
+
+function describeLatency({ medianRttMs, p95RttMs }: Evidence, isSlow: boolean): string {
+  if (medianRttMs === null) {
+    return 'No link has reported its round-trip time.'
+  }
+
+  const measured = `median ${medianRttMs} ms, p95 ${p95RttMs} ms`
+  const targets = `targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms`
+  return isSlow ? `Links are slow: ${measured} (${targets}).` : `Links are fast: ${measured}.`
+}
+
+/** Returns null if there are too few messages to tell. */
+function successRate({ delivered, failed }: Deliveries): number | null {
+  return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
+}
+
+// ---- queues -------------------------------------------------------------------------------------
+
+// Messages wait in the queues of clients, and in mailboxes. A queue's depth is the number of
+// messages in it.
+
+interface ClientQueues {
+  /** The total of all priorities. */
+  readonly depth: number
+  /** The depth of each priority. */
+  readonly queueDepth: QueueDepth
+  /** The number of clients that have messages waiting. */
+  readonly backloggedPeers: number
+}
+
+export interface QueueStats extends ClientQueues {
+  readonly mail: ReturnType<typeof computeMailStats> & {
+    /** How old these numbers may be. The metrics service adds this, because it caches the sum. */
+    readonly staleMsMax: number
+  }
+}
+
+/** Returns what waits in the priority queues of all clients, from the sum of the rooms' gauges. */
+export function computeClientQueues(roomSum: Metrics): ClientQueues {
+  const depthByPriority = byKey(PRIORITIES, (priority) => readMetric(roomSum, 'queued', priority))
+
+  return {
+    depth: totalDepth(depthByPriority),
+    queueDepth: depthByPriority,
+    backloggedPeers: readMetric(roomSum, 'backlogged'),
+  }
+}
+
+function byKey<Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) {
+  return Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
+}
+
+/** `sum` is the total of all mailboxes' gauges (`gauges` in protocol/mail/mailbox/machine.ts). */
+export function computeMailStats(sum: Metrics, nowMs: number) {
+  const countMessages = (priority?: Priority) => ({
+    depth: readMetric(sum, 'depth', priority),
+    accepted: readMetric(sum, 'accepted', priority),
+    delivered: readMetric(sum, 'delivered', priority),
+    acknowledged: readMetric(sum, 'acknowledged', priority),
+    expired: readMetric(sum, 'expired', priority),
+  })
+
+  const oldestAge = estimateOldestAge(sum, nowMs)
+
+  return {
+    mailboxes: countSources(sum),
+    total: {
+      ...countMessages(),
+      bytes: readMetric(sum, 'bytes'),
+      oldestAgeMs: oldestAge?.minMs ?? null,
+      oldestAgeMsMax: oldestAge?.maxMs ?? null,
+      known: readMetric(sum, 'known'), // Duplicates, which were sent to a mailbox more than once.
+      refused: readMetric(sum, 'refused'),
+    },
+    priorities: byKey(PRIORITIES, countMessages),
+    refused: byKey([...MAIL_REFUSALS], (reason) => readMetric(sum, 'refused', reason)),
+  }
+}
+
+/**
+ * Returns the lowest and highest possible age of the oldest message. They are an hour apart,
+ * because mailboxes report only the hour in which their oldest message arrived.
+ */
+function estimateOldestAge(
+  sum: Metrics,
+  nowMs: number,
+): { minMs: number; maxMs: number } | undefined {
+  const hours = listLabels(sum, 'oldestHour').map(Number)
+  if (hours.length === 0) {
+    return undefined
+  }
+
+  const sinceHourBeganMs = nowMs - Math.min(...hours) * HOUR_MS
+  return {
+    minMs: Math.max(0, sinceHourBeganMs - HOUR_MS),
+    maxMs: Math.max(0, sinceHourBeganMs),
+  }
 }

@@ -1,5 +1,5 @@
 // Monitoring constants that several files share, including how long the history is retained.
-// Clients and rooms report their metrics once per *period*, whose length is `everyMs`.
+// `everyMs` is the reporting period.
 
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 

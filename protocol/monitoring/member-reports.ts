@@ -1,20 +1,88 @@
-// Remembers what each member of a room last said about itself, and limits how often it may do so.
+// Remembers what each member of a room last said about itself, and limits how often it may do so. A
+// member sends a report once per period, and its condition only if something is wrong or has
+// changed.
 //
-// A member sends a *report* of its traffic and links once per reporting period. It sends its
-// *condition*, which is its own view of its health and its queues, only if something is wrong or
-// has changed. An *address* is the number that identifies a member within the room.
+// A room loses its memory when it hibernates, except for a small attachment on each socket. This
+// state is therefore kept there, as one note per socket. The room's own state has no other place,
+// so it is saved in one of those notes.
 
 import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { FULL_BUCKET, take } from '../core/base/token-bucket.ts'
-import { addMetric, addMetrics } from '../core/edge/metrics.ts'
+import { addMetric, addMetrics, type Metrics } from '../core/edge/metrics.ts'
 import { LINK_QUEUE_MESSAGES_MAX } from '../core/link/limits.ts'
+import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
 import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
 import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
 import { roomLifetimeMs } from './limits.ts'
-import { packMemberLink } from './merge-links.ts'
+import { type MemberLink, packMemberLink } from './links.ts'
 import type { PeerFacts } from './room-detail.ts'
-import type { LastCondition, LastReport, Note } from './room-state.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
+
+interface LastReport {
+  readonly atMs: number
+  /** True if all of the member's cryptography uses native implementations. */
+  readonly native: boolean
+  /** The sum of all reports since the member joined. */
+  readonly traffic: Metrics
+  readonly links: readonly MemberLink[]
+  /** Its links to peers in other rooms. Present only in a group. */
+  readonly outsideLinks?: readonly ReportedOutsideLink[]
+}
+
+/** How healthy a member last said that its connections were. */
+interface LastCondition extends Condition {
+  readonly atMs: number
+  /**
+   * A token bucket limits how often the member may send its condition. It is stored as this one
+   * number: the time at which the bucket will be full again.
+   */
+  readonly paidUntilMs: number
+}
+
+/** A peer that recently lost its connection, and until when it is shown as disconnected. */
+type LostPeer = readonly [id: string, untilMs: number]
+
+export interface RoomState {
+  /** When the room last sent a summary. */
+  reportedAtMs: number
+  /** When a summary last included `counts`. */
+  countsSentAtMs: number
+  /** True once every member has reported. The room then sends one summary ahead of time. */
+  wasComplete: boolean
+  /** Set while a member is waiting for the next summary to list it. */
+  hasUnlistedJoin?: true | undefined
+  /** The events that have not been sent to the metrics service yet. */
+  counts: Metrics
+  lost?: readonly LostPeer[]
+}
+
+/** What one socket's attachment holds: its member's last report, and perhaps the room's state. */
+export interface Note {
+  /** The last report of this socket's member. */
+  readonly own?: LastReport | undefined
+  readonly condition?: LastCondition | undefined
+  readonly room?: RoomState
+  /** The version of `room`. Several notes may hold a copy, and the highest version counts. */
+  readonly version?: number
+}
+
+/**
+ * Encodes a note for a socket's attachment, which has a size limit. If the note is too long, the
+ * member's links are left out. Should the room then hibernate, it knows those links only from the
+ * reports of their other ends, until this member reports again.
+ *
+ * Without links, a note always fits: there are few lost peers, and the counts have a fixed set of
+ * names. test/monitoring/attachment-size.test.ts checks the largest one.
+ */
+export function encodeNote(note: Note): string {
+  const text = JSON.stringify(note)
+  if (text.length <= NOTE_LENGTH_MAX) {
+    return text
+  }
+
+  const own = note.own && { ...note.own, links: [], outsideLinks: [] }
+  return JSON.stringify({ ...note, own })
+}
 
 /**
  * A client's report is dropped if less than this fraction of the reporting period has passed since

@@ -1,5 +1,5 @@
 // Reads sums and percentiles from metrics (protocol/core/edge/metrics.ts). A metric's name is its
-// *kind*, optionally followed by a *label* such as a region, as in `requests weur`.
+// kind, optionally followed by a label such as a region, as in `requests weur`.
 //
 // Round-trip times are stored as a histogram, because histograms can be summed and percentiles
 // cannot. Each bucket is 25% wider than the previous one, so a percentile is within 12.5% of its

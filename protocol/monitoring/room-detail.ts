@@ -69,10 +69,7 @@ export type ListedLink = readonly [
   quality?: LinkQuality,
 ]
 
-/**
- * A link from a member to a peer outside the room. The subscribers of a topic meet in several
- * hidden rooms, and only those rooms report such links.
- */
+/** A link from a member to a peer outside the room. Only groups report such links. */
 export interface OutsideLink {
   /** The index of the member in `RoomDetail.members`. */
   readonly member: number

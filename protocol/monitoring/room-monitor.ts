@@ -1,31 +1,34 @@
-// Collects a room's metrics, and decides when the room sends them to the metrics service.
-//
-// Each member sends the room a periodic *report* of its traffic and links. The room combines these
-// with the counts of its own events into a *summary*. It sends one whenever its members change, and
-// otherwise at its first event after a reporting period has passed. Joins that follow each other
-// closely share a summary.
-//
-// A room that hibernates keeps only a small *note* on each member's socket (room-state.ts). The
-// room's own state has no other place, so it is saved in one of those notes.
+// Collects a room's metrics, and decides when the room sends its summary to the metrics service. It
+// sends one whenever its members change, and otherwise at its first event after a reporting period
+// has passed. Joins that follow each other closely share a summary.
 
+import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import { addClientCounts } from './client-counts.ts'
-import type { ClientReport } from './client-report.ts'
+import {
+  type ClientCountName,
+  type ClientCounts,
+  type ClientReport,
+  COUNTED_ERRORS,
+} from './client-report.ts'
 import type { Condition } from './condition.ts'
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
-import { groupLinkMetrics, linkMetrics } from './link-metrics.ts'
+import { groupLinkMetrics, linkMetrics, mergeLinks } from './links.ts'
 import {
-  listLinks,
-  listMembers,
-  listOutsideLinks,
-  type MonitoredMember,
-  sumQueues,
-} from './member-lists.ts'
-import { type ConditionOutcome, MemberReports } from './member-reports.ts'
-import type { RegionName, RoomDetail } from './room-detail.ts'
-import type { Note, RoomState } from './room-state.ts'
+  type ConditionOutcome,
+  MemberReports,
+  type Note,
+  type RoomState,
+} from './member-reports.ts'
+import type {
+  ListedLink,
+  OutsideLink,
+  PeerFacts,
+  RegionName,
+  ReportedMember,
+  RoomDetail,
+} from './room-detail.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
 
 /** Maximum number of members that a summary lists by id. Further members are only counted. */
@@ -42,7 +45,7 @@ const SMALL_ROOM_MAX = 2
 
 export class RoomMonitor {
   readonly #periodMs: number
-  /** True for the hidden rooms in which a topic's peers meet. Their links also lead outside. */
+  /** The links of a group also lead outside it. */
   readonly #isGroup: boolean
   readonly #reports: MemberReports
   /**
@@ -227,5 +230,183 @@ export class RoomMonitor {
     }
 
     return { ...detail, outsideLinks: listOutsideLinks(listed, this.#reports, nowMs) }
+  }
+}
+
+// ---- the lists of a summary ---------------------------------------------------------------------
+
+// They are bounded, so that the summary always fits into one database row.
+
+/** Maximum number of links to peers in other rooms. */
+const OUTSIDE_LINKS_MAX = 2_000
+/**
+ * The total length of the user ids in a summary, as JSON. It is enough for 2,000 UUIDs. Further
+ * members are listed without their user ids.
+ */
+const USER_IDS_LENGTH_MAX = 80_000
+
+export interface MonitoredMember {
+  /** The number that identifies the member within the room. */
+  readonly address: number
+  readonly peer: Uint8Array
+  readonly joinedAtMs: number
+  readonly region: RegionName
+  readonly userId?: string | undefined
+}
+
+/** Each member becomes a tuple, which is much shorter in JSON than an object. */
+function listMembers(
+  members: readonly MonitoredMember[],
+  reports: MemberReports,
+  nowMs: number,
+): ReportedMember[] {
+  let userIdsLength = 0
+
+  return members.map(({ address, peer, region, joinedAtMs, userId }) => {
+    const { native: usesNativeCrypto = null, traffic } = reports.lastReport(address) ?? {}
+    const condition = reports.currentCondition(address, joinedAtMs, nowMs)
+    const facts: PeerFacts = traffic === undefined ? condition : { traffic, ...condition }
+
+    userIdsLength += JSON.stringify(userId ?? '').length
+    if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) {
+      facts.userId = userId
+    }
+
+    return [peerIdText(peer), region, joinedAtMs, usesNativeCrypto, facts]
+  })
+}
+
+/** Lists the links between the members. */
+function listLinks(
+  members: readonly MonitoredMember[],
+  reports: MemberReports,
+  nowMs: number,
+): ListedLink[] {
+  const linksOfEach = members.map(({ address }) => {
+    return { address, links: reports.currentReport(address, nowMs)?.links ?? [] }
+  })
+
+  return mergeLinks(linksOfEach)
+}
+
+/**
+ * Lists the members' links to peers in other rooms. We see only one end of each, so the metrics
+ * service has to match it with the other room's summary.
+ */
+function listOutsideLinks(
+  members: readonly MonitoredMember[],
+  reports: MemberReports,
+  nowMs: number,
+): OutsideLink[] {
+  const links: OutsideLink[] = []
+
+  for (const [memberIndex, { address }] of members.entries()) {
+    const reported = reports.currentReport(address, nowMs)?.outsideLinks ?? []
+    for (const { peer, direct, roundTripMs = null } of reported) {
+      const path = direct ? 'direct' : 'relay'
+      links.push({ member: memberIndex, peer, path, rttMs: roundTripMs })
+    }
+  }
+
+  return links.slice(0, OUTSIDE_LINKS_MAX)
+}
+
+/** Counts the members that have messages waiting, and those messages by priority. */
+function sumQueues(
+  members: readonly MonitoredMember[],
+  reports: MemberReports,
+  nowMs: number,
+): Metrics {
+  const gauges: Metrics = {}
+  for (const { address, joinedAtMs } of members) {
+    const { queueDepth } = reports.currentCondition(address, joinedAtMs, nowMs)
+    if (queueDepth === undefined) {
+      continue
+    }
+
+    addMetric(gauges, 'backlogged')
+
+    for (const priority of PRIORITIES) {
+      addMetric(gauges, `queued ${priority}`, queueDepth[priority])
+    }
+  }
+
+  return gauges
+}
+
+// ---- the counts of a client's report ------------------------------------------------------------
+
+// Clients can lie, so every value is capped, and no single report can move the totals far.
+
+/**
+ * A report contributes at most this many messages to the totals, so that one dishonest client among
+ * a hundred busy ones shifts the success rate by at most 1%.
+ */
+export const REPORT_MESSAGES_MAX = 1_000
+/** A report contributes at most this many decisions, and each of them this much time. */
+const REPORT_DECISIONS_MAX = 200
+const DECISION_MS_MAX = 60_000
+/** The time that a link spent on one path is capped at a day. */
+const PATH_SECONDS_MAX = 86_400
+/** A report contributes at most this much online or offline time, and events of each kind. */
+const REPORT_TIME_MAX_MS = 900_000
+const REPORT_EVENTS_MAX = 20
+
+export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
+  const { delivered, failed, counts = {} } = report
+  // Both counts are scaled down together, which keeps the success rate.
+  const scale = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
+  addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
+  addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
+
+  // `lossy`, like `interrupted` below, adds 1 for each affected report, so that an alert can
+  // require several affected clients.
+  addMetric(sum, `lossy ${region}`, failed > 0 ? 1 : 0)
+
+  // `watchedMs` is the time that the report covers.
+  const watchedMs = cappedCount(counts, 'watchedMs', REPORT_TIME_MAX_MS)
+  const offlineMs = Math.min(watchedMs, counts.offlineMs ?? 0)
+  addMetric(sum, `watchedMs ${region}`, watchedMs)
+  addMetric(sum, `offlineMs ${region}`, offlineMs)
+  addMetric(sum, `interrupted ${region}`, offlineMs > 0 ? 1 : 0)
+
+  // How often a link left each path, and how long those links had been on it.
+  for (const path of ['direct', 'relay'] as const) {
+    const ended = cappedCount(counts, `${path}Ended`, REPORT_EVENTS_MAX)
+    const seconds = Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0)
+    addMetric(sum, `ended ${path}`, ended)
+    addMetric(sum, `lastedS ${path}`, seconds)
+  }
+
+  for (const code of COUNTED_ERRORS) {
+    addMetric(sum, `clientError ${code}`, cappedCount(counts, code, REPORT_EVENTS_MAX))
+  }
+
+  addConsensusCounts(sum, counts)
+}
+
+function cappedCount(counts: ClientCounts, name: ClientCountName, max: number): number {
+  return Math.min(counts[name] ?? 0, max)
+}
+
+/**
+ * Adds the counts of the client's votes and decisions in agreements. Each pair of counts is scaled
+ * down together when it is capped, which keeps the participation rate and the mean decision time.
+ */
+function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
+  const { ballots = 0, votes = 0, decisions = 0, decisionMs = 0 } = counts
+
+  // The client could have voted on `ballots` decisions, and did vote on `votes` of them.
+  if (ballots > 0) {
+    const counted = Math.min(ballots, REPORT_DECISIONS_MAX)
+    addMetric(sum, 'ballots', counted)
+    addMetric(sum, 'votes', Math.round(counted * Math.min(1, votes / ballots)))
+  }
+
+  if (decisions > 0) {
+    const counted = Math.min(decisions, REPORT_DECISIONS_MAX)
+    const meanMs = Math.min(decisionMs / decisions, DECISION_MS_MAX)
+    addMetric(sum, 'decisions', counted)
+    addMetric(sum, 'decisionMs', Math.round(counted * meanMs))
   }
 }

@@ -6,11 +6,9 @@ import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { RaisedAlert } from './alerts.ts'
 import type { Attempt, PairKey } from './attempts.ts'
-import type { NetworkHealth } from './health.ts'
+import type { NetworkHealth, QueueStats } from './health.ts'
 import type { RangeName } from './limits.ts'
-import type { PeerDetail } from './peer-detail.ts'
-import type { QueueStats } from './queue-stats.ts'
-import type { Topology } from './topology.ts'
+import type { PeerDetail, Topology } from './topology.ts'
 import type { DeploymentView } from './view.ts'
 
 export interface NetworkStatus {

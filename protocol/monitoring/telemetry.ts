@@ -1,6 +1,6 @@
 // The optional part of a client's monitoring report (client-report.ts). It holds trace spans and
-// *outside links*, which lead to fellow subscribers of a topic who share no room with the client.
-// It has a codec of its own, so that a page without tracing or topics does not download it.
+// outside links, which lead to fellow subscribers of a topic who share no room with the client. It
+// has a codec of its own, so that a page without tracing or topics does not download it.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'

@@ -28,7 +28,7 @@ export interface AlertsView {
 /** The response of GET /network/metrics. */
 export type DeploymentView = ReturnType<typeof rangeView> & AlertsView
 
-/** The data of one time range, which is divided into equal *steps*, such as minutes. */
+/** The data of one time range, which is divided into equal steps, such as minutes. */
 export interface RangeData {
   readonly range: RangeName
   readonly fromMs: number

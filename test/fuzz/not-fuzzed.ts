@@ -79,7 +79,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
     'client/documents/open-documents.ts',
-    'client/monitoring/traces.ts',
+    'client/monitoring/telemetry.ts',
     'protocol/agreement/crypto/signatures.ts',
     'protocol/core/admission/proof-of-work-solver.ts',
     'protocol/core/base/cbor-encoder.ts',

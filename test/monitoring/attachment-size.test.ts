@@ -20,8 +20,8 @@ import {
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
+import { encodeNote } from '../../protocol/monitoring/member-reports.ts'
 import { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
-import { encodeNote } from '../../protocol/monitoring/room-state.ts'
 import { idOf } from './summaries.ts'
 
 /** The platform throws if an attachment is larger. */

@@ -4,11 +4,11 @@
 import { describe, expect, it } from 'vitest'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { Alerts } from '../../protocol/monitoring/alerts.ts'
-import { addClientCounts } from '../../protocol/monitoring/client-counts.ts'
 import { encodeReport, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { evaluateGoals, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
-import { estimateDiameter, linkMetrics } from '../../protocol/monitoring/link-metrics.ts'
+import { estimateDiameter, linkMetrics } from '../../protocol/monitoring/links.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
+import { addClientCounts } from '../../protocol/monitoring/room-monitor.ts'
 import { summarizeDetails } from '../../protocol/monitoring/view.ts'
 import { summaryOf } from './summaries.ts'
 

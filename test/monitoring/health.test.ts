@@ -2,8 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { computeHealth } from '../../protocol/monitoring/health.ts'
-import { type Evidence, evaluateHealth } from '../../protocol/monitoring/health-status.ts'
+import { computeHealth, type Evidence, evaluateHealth } from '../../protocol/monitoring/health.ts'
 import { addRoundTrip, readPercentile } from '../../protocol/monitoring/metrics.ts'
 import { summaryOf } from './summaries.ts'
 

@@ -5,7 +5,7 @@ import type { MetricsService } from '../../durable-objects/monitoring/metrics-se
 import { serviceClient, serviceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { type ClientReport, encodeReport } from '../../protocol/monitoring/client-report.ts'
-import { linkMetrics } from '../../protocol/monitoring/link-metrics.ts'
+import { linkMetrics } from '../../protocol/monitoring/links.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import type { RoomSocket } from '../support/edge/socket.ts'

@@ -3,16 +3,22 @@
 
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { REPORT_MESSAGES_MAX } from '../../protocol/monitoring/client-counts.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { NORMAL } from '../../protocol/monitoring/condition.ts'
-import type { MonitoredMember } from '../../protocol/monitoring/member-lists.ts'
-import { findPeer } from '../../protocol/monitoring/peer-detail.ts'
-import { distinctPeers, findPeerRooms } from '../../protocol/monitoring/peers.ts'
-import { computeClientQueues } from '../../protocol/monitoring/queue-stats.ts'
+import { computeClientQueues } from '../../protocol/monitoring/health.ts'
 import { type RoomDetail, toLinkFields } from '../../protocol/monitoring/room-detail.ts'
-import { LISTED_MEMBERS_MAX, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
-import { buildTopology } from '../../protocol/monitoring/topology.ts'
+import {
+  LISTED_MEMBERS_MAX,
+  type MonitoredMember,
+  REPORT_MESSAGES_MAX,
+  RoomMonitor,
+} from '../../protocol/monitoring/room-monitor.ts'
+import {
+  buildTopology,
+  distinctPeers,
+  findPeer,
+  findPeerRooms,
+} from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000

@@ -3,8 +3,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { findPeer } from '../../protocol/monitoring/peer-detail.ts'
-import { buildTopology, TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
+import { buildTopology, findPeer, TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
 
 const id = (number: number) => peerIdText(idOf(number))

@@ -3,21 +3,27 @@
 // its other metrics (isolate-report.ts), an isolate sends the attempts to the metrics service and
 // receives the list of attempts to skip. No request therefore waits for the service.
 //
-// A client could lie about its peer's provider. So the edge gives each client a signed *ticket*
-// that names its provider, and a report must include the peer's ticket. A ticket is bound to `tab`,
-// the connection id of its client.
+// A client could lie about its peer's provider. It could also report on behalf of many networks. So
+// the edge gives each endpoint a signed ticket that names its provider and address prefix, and a
+// report must include the peer's ticket. A ticket is bound to `tab`, the connection id of its
+// endpoint.
 
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
+import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
+import { keyedHash } from '../core/admission-context.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { getAddressOrPrefix } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
+import { getCfProperties } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
-import { attemptBuffer } from './attempt-buffer.ts'
-import { isMonitoringEnabled } from './isolate-report.ts'
-import { listAttemptsToSkip } from './skip-list.ts'
-import { getProviderInfo, makeTicket, verifyTicket } from './tickets.ts'
+import { bufferAttempt, isMonitoringEnabled, listAttemptsToSkip } from './isolate-report.ts'
 
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
@@ -98,8 +104,66 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
     const payer = await getPayer(c)
     const ownEnd = { ...ownProvider, nat }
     const peerEnd = { ...peerProvider, nat: peer.nat }
-    attemptBuffer.add({ ends: [ownEnd, peerEnd], opened, payer })
+    bufferAttempt({ ends: [ownEnd, peerEnd], opened, payer })
   }
 
   return c.body(null, 204)
+}
+
+// ---- tickets ------------------------------------------------------------------------------------
+
+/** How long a ticket is accepted in reports. */
+const TICKET_VALID_HOURS = 24
+
+/** Where on the internet an endpoint is: its provider, and a hash of its address prefix. */
+export type ProviderInfo = Omit<AttemptEnd, 'nat'>
+
+const PREFIX_BYTES = 3
+const MAC_BYTES = 12
+
+/** Returns undefined if the platform provides no location for the request. */
+async function getProviderInfo(c: EdgeContext): Promise<ProviderInfo | undefined> {
+  const provider = getCfProperties(c.req.raw).asn
+  const address = getAddressOrPrefix(c.req.raw)
+  if (typeof provider !== 'number' || address === undefined) {
+    return undefined
+  }
+
+  // The first three groups of an address are a /24 in IPv4 and a /48 in IPv6.
+  const hash = await keyedHash(c.env, `prefix ${address.split(/[.:]/, 3).join(' ')}`)
+  return { provider, prefix: toBase64url(hash.subarray(0, PREFIX_BYTES)) }
+}
+
+/** A ticket has the form `provider.prefix.hour.mac`, where `hour` is when it was issued. */
+async function makeTicket(
+  c: EdgeContext,
+  { provider, prefix }: ProviderInfo,
+  tab: string,
+  hour = Math.floor(Date.now() / HOUR_MS),
+): Promise<string> {
+  const claims = `${provider}.${prefix}.${hour}`
+  const mac = await keyedHash(c.env, `ticket ${claims} ${tab}`)
+  return `${claims}.${toBase64url(mac.subarray(0, MAC_BYTES))}`
+}
+
+/** Returns undefined if the ticket is forged, has expired, or belongs to another endpoint. */
+async function verifyTicket(
+  c: EdgeContext,
+  ticket: string,
+  tab: string,
+): Promise<ProviderInfo | undefined> {
+  const match = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket)
+  if (match === null) {
+    return undefined
+  }
+
+  const [, provider, prefix = '', hour] = match
+  const ageInHours = Date.now() / HOUR_MS - Number(hour)
+  if (ageInHours >= TICKET_VALID_HOURS) {
+    return undefined
+  }
+
+  const providerInfo = { provider: Number(provider), prefix }
+  const expected = await makeTicket(c, providerInfo, tab, Number(hour))
+  return equalMacs(utf8(expected), utf8(ticket)) ? providerInfo : undefined
 }

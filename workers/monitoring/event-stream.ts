@@ -2,23 +2,19 @@
 // takes a snapshot every few seconds and sends the differences, so a watcher does not keep any
 // Durable Object awake.
 
+import type { Ban } from '../../protocol/admin/blacklist/machine.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
+import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { STREAM_LIFETIME_MS } from '../../protocol/monitoring/limits.ts'
+import { blacklistService } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { addressToLimit } from '../core/middleware/client-address.ts'
+import { takeSocketToken } from '../core/middleware/rate-limit.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { CACHE_LIFETIME_MS, cacheLifetimeMs } from './shared-reads.ts'
-import {
-  type Change,
-  listChanges,
-  type Snapshot,
-  takeSnapshot,
-  WATCH_PEERS_MAX,
-  type WatchedNetwork,
-} from './snapshots.ts'
-import { admitStream } from './stream-limit.ts'
-import { findVisibility, WHO_SEES } from './visibility.ts'
+import { CACHE_LIFETIME_MS, cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
+import { findVisibility, getCachedTopology, type Visibility, WHO_SEES } from './topology.ts'
 
 const RECONNECT_AFTER_MS = 3_000
 /** Minimum interval between two snapshots, even if the reporting period is shorter. */
@@ -127,4 +123,143 @@ function createEventStream(
     },
     { highWaterMark: 0 },
   )
+}
+
+// ---- snapshots ----------------------------------------------------------------------------------
+
+/** Maximum number of peers whose joins and leaves a stream reports. */
+const WATCH_PEERS_MAX = 500
+
+interface WatchedNetwork {
+  readonly c: EdgeContext
+  readonly visibility: Visibility
+}
+
+interface Snapshot {
+  readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
+  /** Each peer's region, keyed by PeerId. */
+  readonly peers: ReadonlyMap<string, string>
+  readonly bans: ReadonlyMap<string, Ban>
+}
+
+async function takeSnapshot({ c, visibility }: WatchedNetwork): Promise<Snapshot> {
+  const network = c.get('network')
+  const status = await getNetworkStatus(c, network)
+  const { mail: _mail, history: _history, ...totals } = status.health
+  const health = { network, ...totals }
+
+  if (visibility === 'totals') {
+    return { health, peers: new Map(), bans: new Map() }
+  }
+
+  const { peers } = await getCachedTopology(c, WATCH_PEERS_MAX)
+  const bans = await blacklistService(c, network).listBans()
+
+  return {
+    health,
+    peers: new Map(peers.map(({ id, region }) => [id, region])),
+    bans: new Map(bans.map((ban) => [ban.id as string, ban])),
+  }
+}
+
+interface Change {
+  readonly event: string
+  readonly data: unknown
+}
+
+/**
+ * Returns the events that lead from one snapshot to the next. At the start of a stream there is
+ * nothing to compare with, so the only event is the network's health.
+ */
+function listChanges(previous: Snapshot | undefined, current: Snapshot): readonly Change[] {
+  if (previous === undefined) {
+    return [{ event: 'health', data: current.health }]
+  }
+
+  const changes: Change[] = []
+
+  const withoutTime = ({ health }: Snapshot) => JSON.stringify({ ...health, atMs: 0 })
+  if (withoutTime(previous) !== withoutTime(current)) {
+    changes.push({ event: 'health', data: current.health })
+  }
+
+  for (const [id, region] of entriesNotIn(current.peers, previous.peers)) {
+    changes.push({ event: 'peer-joined', data: { id, region } })
+  }
+
+  for (const [id, region] of entriesNotIn(previous.peers, current.peers)) {
+    changes.push({ event: 'peer-left', data: { id, region } })
+  }
+
+  for (const [, ban] of entriesNotIn(current.bans, previous.bans)) {
+    changes.push({ event: 'blacklisted', data: ban })
+  }
+
+  for (const [id] of entriesNotIn(previous.bans, current.bans)) {
+    changes.push({ event: 'unblacklisted', data: { id } })
+  }
+
+  // We ignore counts that have decreased, because a decrease only means that old refusals have left
+  // the measurement window.
+  const newRefusals = Object.entries(current.health.refusals)
+    .map(([code, count]) => [code, count - (previous.health.refusals[code] ?? 0)] as const)
+    .filter(([, count]) => count > 0)
+  if (newRefusals.length > 0) {
+    changes.push({ event: 'refusals', data: Object.fromEntries(newRefusals) })
+  }
+
+  return changes
+}
+
+function entriesNotIn<Value>(map: ReadonlyMap<string, Value>, other: ReadonlyMap<string, Value>) {
+  return [...map].filter(([key]) => !other.has(key))
+}
+
+// ---- the limit on open streams ------------------------------------------------------------------
+
+interface OpenStream {
+  readonly address: string
+  readonly endAtMs: number
+}
+
+/**
+ * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a
+ * request without cancelling its stream.
+ */
+const streams = new Set<OpenStream>()
+
+export type StreamAdmission =
+  /** Call `release` when the stream ends, fails or is cancelled. */
+  | { readonly kind: 'admitted'; release(): void }
+  | { readonly kind: 'refused'; readonly retryAfterMs: number }
+
+/** Counts a new stream, unless its address is over the limit. */
+function admitStream(c: EdgeContext): StreamAdmission {
+  const address = addressToLimit(c.req.raw, c.env)
+  const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
+  if (address === undefined || max === 0) {
+    return { kind: 'admitted', release() {} }
+  }
+
+  const nowMs = Date.now()
+  deleteEndedStreams(nowMs)
+
+  const openCount = [...streams].filter((stream) => stream.address === address).length
+  const retryAfterMs =
+    openCount >= max ? STREAM_LIFETIME_MS : takeSocketToken(c.env, address, nowMs)
+  if (retryAfterMs > 0) {
+    return { kind: 'refused', retryAfterMs }
+  }
+
+  const stream = { address, endAtMs: nowMs + STREAM_LIFETIME_MS }
+  streams.add(stream)
+  return { kind: 'admitted', release: () => streams.delete(stream) }
+}
+
+function deleteEndedStreams(nowMs: number): void {
+  for (const stream of streams) {
+    if (stream.endAtMs <= nowMs) {
+      streams.delete(stream)
+    }
+  }
 }

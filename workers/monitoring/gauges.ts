@@ -2,7 +2,7 @@
 // isolate, so they have no `isolate` label.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import { HEALTH_STATUSES } from '../../protocol/monitoring/health-status.ts'
+import { HEALTH_STATUSES } from '../../protocol/monitoring/health.ts'
 import type { NetworkStatus } from '../../protocol/monitoring/service.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { type Labels, labels, type MetricsPage } from '../core/metrics/prometheus.ts'

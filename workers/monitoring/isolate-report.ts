@@ -2,8 +2,8 @@
 // together with the outcomes of clients' attempts to connect directly to each other.
 //
 // An isolate may be evicted after any request. The first request that has something to report
-// therefore stays alive for a while through `waitUntil`, and then sends (*flushes*) all that has
-// been collected. No response waits for that.
+// therefore stays alive for a while through `waitUntil`, and then flushes all that has been
+// collected. No response waits for that.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -11,7 +11,13 @@ import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
+import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
+import {
+  type Attempt,
+  type AttemptKind,
+  kindsByProvider,
+} from '../../protocol/monitoring/attempts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { getAddressPayer } from '../core/budget.ts'
@@ -21,8 +27,6 @@ import { logFailure } from '../core/metrics/log.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { getCfProperties, getRequestRegion } from '../core/region.ts'
 import { getFailedRoute } from '../core/routes/metrics.ts'
-import { attemptBuffer } from './attempt-buffer.ts'
-import { replaceSkipList } from './skip-list.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so
@@ -94,8 +98,8 @@ function scheduleFlush({ request, env, context }: Exchange): void {
   pendingReport = report
 
   const flush = async () => {
-    // The report is charged to the storage budget of whoever made this request (its *payer*).
-    // Looking that up fails only if the edge's settings are invalid.
+    // The report is charged to the storage budget of whoever made this request. Looking that up
+    // fails only if the edge's settings are invalid.
     const payer = await getAddressPayer(request, env).catch(() => UNATTRIBUTED_PAYER)
 
     // Meanwhile, another timer or an operator's request may have sent the report.
@@ -122,9 +126,9 @@ export async function flushMetrics(env: Env, payer: Payer): Promise<void> {
   // The service answers with the pairs of providers and NAT types that rarely connect directly.
   // Without an answer we cannot tell whether that still holds, so clients try every attempt.
   const pairsToSkip = await metricsService(env)
-    .reportIsolate(counts, attemptBuffer.take(), payer)
+    .reportIsolate(counts, unreportedAttempts.splice(0), payer)
     .catch(logFailure('reporting metrics'))
-  replaceSkipList(pairsToSkip ?? [])
+  kindsByProviderAsn = kindsByProvider(pairsToSkip ?? [])
 }
 
 export function isMonitoringEnabled(env: Env): boolean {
@@ -135,4 +139,36 @@ export function isMonitoringEnabled(env: Env): boolean {
 export function reportPeriodMs(env: Env): number {
   // An invalid setting counts as 0 here, because every response already reports that error.
   return unlessThrown(() => reportEveryMs(env as ReportSettings)) ?? 0
+}
+
+// ---- attempts to connect directly ---------------------------------------------------------------
+
+/** Maximum number of attempts that wait for the next report. */
+const BUFFERED_ATTEMPTS_MAX = 256
+/** One address prefix gets as many of those places as one honest client would use. */
+const ATTEMPTS_PER_PREFIX_MAX = ATTEMPT_REPORTS_MAX
+
+const unreportedAttempts: Attempt[] = []
+
+/** Drops the attempt if the buffer is full, or has too many from the same address prefix. */
+export function bufferAttempt(attempt: Attempt): void {
+  const prefix = reporterPrefix(attempt)
+  const fromSamePrefix = unreportedAttempts.filter((other) => reporterPrefix(other) === prefix)
+  const isFull = unreportedAttempts.length >= BUFFERED_ATTEMPTS_MAX
+
+  if (!isFull && fromSamePrefix.length < ATTEMPTS_PER_PREFIX_MAX) {
+    unreportedAttempts.push(attempt)
+  }
+}
+
+function reporterPrefix({ ends: [reporter] }: Attempt): string {
+  return reporter.prefix
+}
+
+/** The attempts that rarely work. A client needs only those of its own provider. */
+let kindsByProviderAsn = kindsByProvider([])
+
+/** `providerAsn` is the autonomous system number of the client's internet provider. */
+export function listAttemptsToSkip(providerAsn: number): AttemptKind[] {
+  return [...(kindsByProviderAsn.get(providerAsn) ?? [])]
 }

@@ -1,16 +1,72 @@
-// The routes that return a network's topology and the details of a single peer.
+// The routes that return a network's topology and the details of a single peer, and the rules for
+// who may see them.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { PEER_STATUSES } from '../../protocol/monitoring/room-detail.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { Ban, blacklistService } from '../admin/blacklist/index.ts'
+import { readBearer } from '../core/access/credentials.ts'
+import {
+  isAdminToken,
+  isViewOpen,
+  recordAdminRequest,
+  refuseUnlessAdmin,
+} from '../core/admin-token.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
 import { getCached } from './shared-reads.ts'
-import { authorizeUserIds, findVisibility, WHO_SEES } from './visibility.ts'
+
+// On a closed edge, the routes' access check refuses callers that may not see the peers before
+// these rules apply.
+
+export const WHO_SEES = [
+  'Callers with the ADMIN_TOKEN see everything.',
+  'If NETWORK_VIEW is `open`, others see everything except user ids.',
+  'Otherwise, callers without a token see only totals, or nothing on a closed edge.',
+  'A request with a wrong token is then refused.',
+].join('\n')
+
+/** `peers` includes the individual peers, their rooms and the blacklist. */
+export type Visibility = 'peers' | 'totals'
+
+/** Resolves to what the caller may see, or to a refusal if it has sent a wrong token. */
+export async function findVisibility(c: EdgeContext): Promise<Visibility | Response> {
+  if (isViewOpen(c)) {
+    return 'peers'
+  }
+
+  if (c.req.header('Authorization') === undefined) {
+    return 'totals'
+  }
+
+  const refusal = await refuseUnlessAdmin(c)
+  return refusal ?? 'peers'
+}
+
+/**
+ * Resolves to true if the caller may see user ids, and makes sure that this is in the audit log, so
+ * call it once per request. User ids are often names or email addresses, so they need the admin
+ * token even if NETWORK_VIEW is `open`.
+ */
+async function authorizeUserIds(c: EdgeContext): Promise<boolean> {
+  const token = readBearer(c.req.raw)
+  if (token === undefined || !(await isAdminToken(c, token))) {
+    return false
+  }
+
+  // Each use of the admin token must appear in the audit log. The route's access check normally
+  // records it, but that check ignores the token if NETWORK_VIEW is `open`.
+  if (isViewOpen(c)) {
+    await recordAdminRequest(c)
+  }
+
+  return true
+}
+
+// ---- the routes ---------------------------------------------------------------------------------
 
 /**
  * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A

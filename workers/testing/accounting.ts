@@ -5,7 +5,9 @@
 // request or event it is running for, and `ledger` adds up what Cloudflare would bill.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { BillingLedger, type Counter, type Usage } from '../../protocol/testing/ledger.ts'
+import { clock } from './clock.ts'
 
 /** One invocation: a request to the Worker, or an event in an object. */
 export interface Invocation {
@@ -152,4 +154,102 @@ export class ObjectRecord {
     this.#holds.clear()
     this.#deploymentVersion = undefined
   }
+}
+
+// ---- all objects --------------------------------------------------------------------------------
+
+// Both ends of a call share this state. object-calls.ts is the caller's end, and object-host.ts is
+// the object's.
+
+/** Carries the id of a call that is made with `fetch`. */
+export const CALL_HEADER = 'waypost-test-call'
+
+/** The records of all objects, keyed by object id. */
+export const objects = new Map<string, ObjectRecord>()
+/**
+ * The calls in progress, keyed by call id. The caller creates the callee's invocation and sends the
+ * id with the call, so that the object can find that invocation here.
+ */
+export const callsInProgress = new Map<string, Invocation>()
+
+export function getOrCreateRecord(
+  className: string,
+  binding: string,
+  id: DurableObjectId,
+): ObjectRecord {
+  const label = getLabel(className, id)
+  const record = objects.get(`${id}`) ?? new ObjectRecord(label, binding, id)
+  objects.set(`${id}`, record)
+
+  return record
+}
+
+/** All services share one class, so the label of such an object also names its service. */
+function getLabel(className: string, id: DurableObjectId): string {
+  if (className !== 'ServiceObject') {
+    return className
+  }
+
+  const { service } = parseServiceObjectName(id.name ?? '')
+  return service ? `${className}#${service}` : className
+}
+
+/** The label of a service's object is its class, followed by `#` and the name of the service. */
+export function isOfClass({ label }: ObjectRecord, className: string): boolean {
+  return label === className || label.startsWith(`${className}#`)
+}
+
+// ---- work that outlasts its event ---------------------------------------------------------------
+
+// The runtime is patched so that we also notice timers, sockets and streams.
+
+export function installAttributionPatches(): void {
+  // An object cannot hibernate while it has a pending timer.
+  clock.setTimerHook(keepCurrentObjectAwake)
+
+  patchAccept()
+  patchReadableStream()
+}
+
+/** Keeps the object whose code is running awake, until the returned function is called. */
+function keepCurrentObjectAwake(): (() => void) | undefined {
+  return invocations.getStore()?.object?.keepAwake()
+}
+
+/**
+ * An object cannot hibernate while it has a socket that it accepted without the hibernation API.
+ */
+function patchAccept(): void {
+  const { accept } = WebSocket.prototype
+
+  WebSocket.prototype.accept = function (...options) {
+    accept.apply(this, options)
+
+    const release = keepCurrentObjectAwake()
+    if (release !== undefined) {
+      this.addEventListener('close', release)
+      this.addEventListener('error', release)
+    }
+  }
+}
+
+/**
+ * workerd pulls a response's body outside the async context of its request. Without this patch, the
+ * work of a long stream would escape the limits of that request.
+ */
+function patchReadableStream(): void {
+  const AttributedStream = new Proxy(ReadableStream, {
+    construct(Stream, args, newTarget) {
+      const source: { pull?: (controller: unknown) => unknown } | undefined = args[0]
+      const invocation = invocations.getStore()
+      if (source?.pull !== undefined && invocation !== undefined) {
+        const pull = source.pull.bind(source)
+        source.pull = (controller) => invocations.run(invocation, () => pull(controller))
+      }
+
+      return Reflect.construct(Stream, args, newTarget)
+    },
+  })
+
+  Object.assign(globalThis, { ReadableStream: AttributedStream })
 }

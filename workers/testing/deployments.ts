@@ -2,13 +2,12 @@
 // one.
 //
 // We get the edge's bundle as a function, and each call evaluates all of its modules again. Each
-// such evaluation is called an *isolate* here. It has its own module state, but shares one V8 heap
+// such evaluation is called an isolate here. It has its own module state, but shares one V8 heap
 // and one clock with the others. A deploy simply starts new isolates with different settings.
 
 import type { Controls, PlatformOptions } from '../../protocol/testing/controls.ts'
 import { checkVariables } from './limits.ts'
 import { meteredNamespaces, type Namespaces } from './object-calls.ts'
-import { createSeededRandom } from './seeded-random.ts'
 
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000
@@ -119,5 +118,17 @@ export class Deployments {
       env: { ...vars, ASSETS: this.#assets, ...meteredNamespaces(this.#namespaces, this.#options) },
       requests: 0,
     }
+  }
+}
+
+/**
+ * Returns a generator of numbers in [0, 1). It is a linear congruential generator with the
+ * constants of Numerical Recipes.
+ */
+export function createSeededRandom(seed: number): () => number {
+  let state = Math.imul(seed, 0x9e3779b9)
+  return () => {
+    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0
+    return state / 2 ** 32
   }
 }

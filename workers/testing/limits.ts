@@ -8,7 +8,6 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { PlatformOptions } from '../../protocol/testing/controls.ts'
 import { invocations } from './accounting.ts'
-import { intercept } from './intercept.ts'
 
 type Plan = PlatformOptions['plan']
 
@@ -151,4 +150,17 @@ function serializedBytes(value: unknown, seen = new Set<object>()): number {
 
   const parts = Symbol.iterator in value ? [...(value as Iterable<unknown>)] : Object.entries(value)
   return parts.reduce((sum: number, part) => sum + serializedBytes(part, seen), 0)
+}
+
+type Method = (...args: unknown[]) => unknown
+
+/** Replaces a method of one object with a wrapper that receives the original method. */
+export function intercept(
+  target: object,
+  name: string,
+  around: (call: Method, ...args: never[]) => unknown,
+) {
+  const methods = target as Record<string, Method>
+  const original = (methods[name] as Method).bind(target)
+  methods[name] = (...args) => around(original, ...(args as never[]))
 }

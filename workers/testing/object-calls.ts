@@ -1,6 +1,5 @@
 // The caller's end of a call to a Durable Object, in the simulated Cloudflare (platform.ts). The
-// edge gets wrapped namespaces and stubs, which count, delay and limit each call. An *invocation*
-// is one request to the Worker, or one event in an object.
+// edge gets wrapped namespaces and stubs, which count, delay and limit each call.
 //
 // Cloudflare limits how deeply calls nest, and workerd does not. It counts an object's call as part
 // of that object's newest event, whichever event has caused it. Two objects that keep calling each
@@ -11,7 +10,10 @@
 
 import type { PlatformOptions } from '../../protocol/testing/controls.ts'
 import {
+  CALL_HEADER,
+  callsInProgress,
   count,
+  getOrCreateRecord,
   type Invocation,
   invocations,
   newInvocation,
@@ -20,7 +22,6 @@ import {
 } from './accounting.ts'
 import { system } from './clock.ts'
 import type { ObjectHost } from './object-host.ts'
-import { CALL_HEADER, callsInProgress, getOrCreateRecord } from './objects.ts'
 
 /** Maximum number of Durable Object calls per invocation. */
 const OBJECT_CALLS_MAX = { free: 1_000, paid: 10_000 }
@@ -109,7 +110,7 @@ async function callObject(
 
   const { callId, finish } = beginCall(caller, callee)
 
-  // A *chain* lists calls that ran one after another, and so shows how many round trips a request
+  // A chain lists calls that ran one after another, and so shows how many round trips a request
   // took. We count the calls that the callee has made by the time it answers, and none if it fails.
   let calleeChain: readonly string[] = []
 

@@ -5,16 +5,17 @@
 import { DurableObject } from 'cloudflare:workers'
 import { SOCKET_HEADER } from '../../protocol/testing/controls.ts'
 import {
+  CALL_HEADER,
+  callsInProgress,
   count,
+  getOrCreateRecord,
   invocations,
   newInvocation,
   type ObjectRecord,
   throwIfAtLimit,
 } from './accounting.ts'
 import { clock } from './clock.ts'
-import { intercept } from './intercept.ts'
-import { limitStorage } from './limits.ts'
-import { CALL_HEADER, callsInProgress, getOrCreateRecord } from './objects.ts'
+import { intercept, limitStorage } from './limits.ts'
 import { meterStorage } from './storage.ts'
 
 type Instance = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>

@@ -15,15 +15,27 @@ import {
   TICK_MS,
 } from '../../protocol/testing/controls.ts'
 import { FREE_PLAN, type Meters, type Usage } from '../../protocol/testing/ledger.ts'
-import { count, invocations, ledger, newInvocation, type ObjectRecord } from './accounting.ts'
-import { installAttributionPatches } from './attribution-patches.ts'
+import {
+  callsInProgress,
+  count,
+  installAttributionPatches,
+  invocations,
+  isOfClass,
+  ledger,
+  newInvocation,
+  type ObjectRecord,
+  objects,
+} from './accounting.ts'
 import { clock, system } from './clock.ts'
-import { type DeployChanges, Deployments, type EdgeModule } from './deployments.ts'
+import {
+  createSeededRandom,
+  type DeployChanges,
+  Deployments,
+  type EdgeModule,
+} from './deployments.ts'
 import { limitGlobals } from './limits.ts'
 import { getDeepestStack, type Namespaces } from './object-calls.ts'
 import { assumePingsAt, type ObjectClass, ObjectHost } from './object-host.ts'
-import { callsInProgress, isOfClass, objects } from './objects.ts'
-import { createSeededRandom } from './seeded-random.ts'
 
 /**
  * The idle time after which Cloudflare hibernates an object. workerd also hibernates idle objects,

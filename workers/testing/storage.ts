@@ -7,7 +7,7 @@
 
 import { count, invocations, ledger, type ObjectRecord, throwIfAtLimit } from './accounting.ts'
 import { clock } from './clock.ts'
-import { intercept } from './intercept.ts'
+import { intercept } from './limits.ts'
 
 /** Bills rows to the current invocation. `rows` is read later, once the count is final. */
 type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void

@@ -1,7 +1,6 @@
 // The service that stores whether the deployment is being drained.
 
-import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
-import type { DrainService } from '../../../protocol/admin/drain/service.ts'
+import { DRAIN_NOTICE_MS, type DrainService } from '../../../protocol/admin/drain/service.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
 
 const LEAVE_AT = 'leaveAtMs'

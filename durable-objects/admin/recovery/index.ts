@@ -2,9 +2,6 @@
 // requests to read, restore, rewind or erase the object's storage. After its storage has been
 // replaced, an object restarts to discard its stale memory.
 //
-// A *restore* writes a backup into the storage, one page at a time. A *rewind* has Cloudflare
-// return the storage to an earlier time. The *catalog* lists the objects that have data.
-//
 // A request that the object cannot make sense of throws a RangeError, TypeError or SyntaxError. The
 // Worker reports those to the administrator as refusals, and any other error as its own fault.
 
@@ -19,10 +16,8 @@ import type {
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
 import { deleteEverything, RESTORE_KEY } from '../../core/storage-events.ts'
-import { BackupCatalog } from './catalog.ts'
-import { CatalogEntry } from './catalog-entry.ts'
-import { hasData, readPage } from './reader.ts'
-import { writePage } from './writer.ts'
+import { BackupCatalog, CatalogEntry } from './catalog.ts'
+import { hasData, readPage, writePage } from './pages.ts'
 
 /** Caches the binding name of each Durable Object class. */
 const bindings = new WeakMap<object, string | undefined>()

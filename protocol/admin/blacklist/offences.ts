@@ -2,8 +2,8 @@
 // collects a peer's offences in an `OffenceCounter`, and then reports them to the network's
 // blacklist (machine.ts), which decides on the ban.
 //
-// Only messages that a peer sent with its own pass (the edge's proof that it was admitted) or over
-// its own socket count, so no peer can be blamed for another's actions.
+// Only messages that a peer sent with its own pass or over its own socket count, so no peer can be
+// blamed for another's actions.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'

@@ -1,6 +1,4 @@
-// Says which Durable Objects a backup covers. The *catalog* is the service that lists the objects
-// that have data, and a *store* is a class of objects, one service, or one server for another
-// library.
+// Says which Durable Objects a backup covers.
 
 import { DAY_MS } from '../../core/base/units.ts'
 import { COMPAT_BINDING, parseCompatObjectName } from '../../core/edge/compat/object-name.ts'

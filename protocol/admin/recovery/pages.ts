@@ -1,7 +1,5 @@
 // The format and limits of backups, and the requests with which the Worker backs up and restores a
-// Durable Object. Whatever its class and tables, an object's storage is backed up as a sequence of
-// *pages*. A *restore* writes such pages back, whereas a *rewind* has Cloudflare return the storage
-// to an earlier point in time.
+// Durable Object.
 
 import { MIB } from '../../core/base/units.ts'
 

@@ -1,7 +1,7 @@
 // Tests the routes that drain an edge.
 
 import { expect, it } from 'vitest'
-import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
+import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/service.ts'
 import { ADMIN, administered } from '../../support/edge/admin.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'

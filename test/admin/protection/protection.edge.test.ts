@@ -2,7 +2,7 @@
 // connection cap.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { RECOUNT_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
+import { RECOUNT_EVERY_MS } from '../../../protocol/admin/protection/attack-detector.ts'
 import {
   PROOF_OF_WORK_BITS_MAX,
   PROOF_OF_WORK_BYTES,

@@ -1,9 +1,7 @@
 // The backup routes, which list the objects that store data and read or write their pages. All of
 // them need the admin token.
 //
-// An object's storage is backed up as a sequence of *pages*. The Worker passes each request on to
-// the object (durable-objects/admin/recovery). A *drill* rehearses a restore in a throwaway
-// network.
+// The Worker passes each request on to the object (durable-objects/admin/recovery).
 
 import {
   BACKED_UP_STORES,
@@ -147,9 +145,8 @@ function objectRoute(
 }
 
 /**
- * Returns true if this edge backs up the object's class, and still has that class. The catalog,
- * which is the service that lists all objects with data, may still list objects of a class that a
- * later deploy has deleted.
+ * Returns true if this edge backs up the object's class, and still has that class. The catalog may
+ * still list objects of a class that a later deploy has deleted.
  */
 const isBackedUp = (c: EdgeContext, object: StoredObject) =>
   BACKED_UP_STORES.includes(storeName(object)) &&
