@@ -2,8 +2,11 @@
 // and sends requests with the admin token.
 
 import { existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { outOfQuota } from '../client/core/doctor/request.ts'
 import { createToken } from '../client/create-token.ts'
-import { withRetries } from './admin-retries.ts'
+import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
+import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.ts'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
@@ -108,4 +111,198 @@ export class AdminApi {
 
     return withRetries(this.url, send)
   }
+}
+
+// ---- retries ------------------------------------------------------------------------------------
+
+// Repeats an admin command's request while the edge is busy or unreachable. A failure that no retry
+// can fix becomes a CommandError, which tells the user what to do.
+
+/**
+ * Maximum number of attempts for a failing request. Attempts that were rate limited do not count.
+ */
+const ATTEMPTS_MAX = 5
+/** A proxy or firewall may refuse us without saying for how long. These attempts span a minute. */
+const UNEXPLAINED_REFUSALS_MAX = 9
+const RETRY_MS = 250
+
+type Wait = (ms: number) => Promise<unknown>
+
+interface ResponseBody {
+  readonly error?: {
+    readonly code?: string
+    readonly message?: string
+    readonly retryAfterMs?: number
+  }
+}
+
+/** How one attempt at a request has ended. `retryAfterMs` is the wait that the edge asks for. */
+type Attempt =
+  | { readonly kind: 'succeeded'; readonly body: unknown }
+  | { readonly kind: 'rate-limited'; readonly retryAfterMs: number | undefined }
+  | {
+      readonly kind: 'failed'
+      readonly error: CommandError
+      readonly isTransient: boolean
+      readonly retryAfterMs?: number | undefined
+    }
+
+/** Reads a response, and decides how the attempt has ended. */
+type Judge = (response: Response) => Promise<Attempt>
+
+/**
+ * Sends a request with retries, and resolves to the JSON response. The request must be safe to
+ * repeat.
+ */
+export function withRetries<Answer>(
+  edge: URL,
+  send: () => Promise<Response>,
+  wait: Wait = sleep,
+): Promise<Answer> {
+  const judge: Judge = (response) => judgeJson(edge, response)
+  return retry(edge, send, judge, wait)
+}
+
+/** Like `withRetries`, for a binary response. Resolves to undefined if there is nothing there. */
+export function downloadWithRetries(
+  edge: URL,
+  send: () => Promise<Response>,
+): Promise<Uint8Array | undefined> {
+  const judge = async (response: Response): Promise<Attempt> => {
+    if (response.status === 404) {
+      await response.body?.cancel()
+      return { kind: 'succeeded', body: undefined }
+    }
+
+    return response.ok
+      ? { kind: 'succeeded', body: new Uint8Array(await response.arrayBuffer()) }
+      : judgeJson(edge, response)
+  }
+
+  return retry(edge, send, judge, sleep)
+}
+
+async function retry<Answer>(
+  edge: URL,
+  send: () => Promise<Response>,
+  judge: Judge,
+  wait: Wait,
+): Promise<Answer> {
+  let failures = 0
+  let unexplainedRefusals = 0
+
+  for (;;) {
+    const attempt = await sendOnce(edge, send, judge)
+    if (attempt.kind === 'succeeded') {
+      return attempt.body as Answer
+    }
+
+    const waitMs = attempt.retryAfterMs ?? RETRY_MS * 2 ** (failures + unexplainedRefusals)
+
+    if (attempt.kind === 'failed') {
+      failures++
+      if (!attempt.isTransient || failures === ATTEMPTS_MAX) {
+        throw attempt.error
+      }
+    }
+
+    // If a rate limit says how long to wait, we keep trying. Otherwise, we give up eventually.
+    if (attempt.kind === 'rate-limited' && attempt.retryAfterMs === undefined) {
+      unexplainedRefusals++
+      if (unexplainedRefusals === UNEXPLAINED_REFUSALS_MAX) {
+        throw noAnswerError(edge, 'status 429')
+      }
+    }
+
+    await wait(waitMs)
+  }
+}
+
+async function sendOnce(edge: URL, send: () => Promise<Response>, judge: Judge): Promise<Attempt> {
+  try {
+    return await judge(await send())
+  } catch (error) {
+    // `readJson` throws a CommandError if the edge has used up a quota. We do not retry that.
+    if (error instanceof CommandError) {
+      throw error
+    }
+
+    // `fetch` says only "fetch failed", and has the reason in `cause`.
+    const { message, cause } = error as Error & { readonly cause?: { readonly code?: string } }
+    return { kind: 'failed', error: noAnswerError(edge, cause?.code ?? message), isTransient: true }
+  }
+}
+
+async function judgeJson(edge: URL, response: Response): Promise<Attempt> {
+  const body = await readJson(response)
+  if (response.ok && body !== undefined) {
+    return { kind: 'succeeded', body }
+  }
+
+  const retryAfterMs = body?.error?.retryAfterMs
+  if (response.status === 429) {
+    return { kind: 'rate-limited', retryAfterMs }
+  }
+
+  const error = explainFailure(edge, response, body)
+  return { kind: 'failed', error, isTransient: isTransient(response), retryAfterMs }
+}
+
+/** True if a retry may help. The response has either failed or had no valid body. */
+function isTransient(response: Response): boolean {
+  if (response.status >= 500) {
+    // 501 means that the edge lacks the feature, which no retry changes.
+    return response.status !== 501
+  }
+
+  // A successful response that claims to be JSON must have been cut short.
+  return response.ok && response.headers.get('Content-Type')?.includes('json') === true
+}
+
+function explainFailure(edge: URL, response: Response, body: ResponseBody | undefined) {
+  const { code, message } = body?.error ?? {}
+  if (message !== undefined) {
+    return new CommandError(`The edge refused: ${message}.`, '', code)
+  }
+
+  if (isTransient(response)) {
+    return noAnswerError(edge, response.ok ? 'incomplete response' : `status ${response.status}`)
+  }
+
+  return new CommandError(
+    `${edge.origin} has no Waypost edge at this path.`,
+    'With a site, the edge is at /edge.',
+  )
+}
+
+function noAnswerError(edge: URL, reason: string): CommandError {
+  return new CommandError(
+    `${edge.origin} does not answer (${reason}).`,
+    'Check the address. Then run the command again.',
+  )
+}
+
+/**
+ * Resolves to undefined if the body is not JSON or is truncated. Throws if a quota is used up,
+ * because a retry could not succeed for hours.
+ */
+async function readJson(response: Response): Promise<ResponseBody | undefined> {
+  if (response.status === 204) {
+    return {}
+  }
+
+  const text = await response.text().catch(() => '')
+  const body: ResponseBody | undefined = unlessThrown(() => JSON.parse(text))
+
+  // The edge reports a used-up quota as JSON, but Cloudflare answers with an error page of its own.
+  const quotaProblem =
+    body?.error?.code === 'quota'
+      ? body.error.message
+      : findQuotaProblemInResponse(response.status, text)
+  if (quotaProblem !== undefined) {
+    const { what, advice } = outOfQuota(quotaProblem)
+    throw new CommandError(what, advice)
+  }
+
+  return body
 }

@@ -2,11 +2,12 @@
 // so the dashboard has to share it with the application's site.
 
 import { cpSync, existsSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { DASHBOARD_FOLDER } from '../protocol/core/edge/dashboard-assets.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError, say } from './command-error.ts'
 import { BUILT_ASSETS } from './local-edge.ts'
-import { say } from './output.ts'
+import type { Project } from './project.ts'
+import { readWranglerConfig } from './wrangler-config.ts'
 
 /** Creates the folder if necessary, and replaces the dashboard of an earlier version. */
 export function copyDashboard(assetsFolder: string): void {
@@ -34,4 +35,26 @@ export function assets(folder: string | undefined): void {
 
   copyDashboard(folder)
   say(`Copied the dashboard to ${join(folder, DASHBOARD_FOLDER)}.`)
+}
+
+/**
+ * Copies the dashboard into the static assets of an application's own Worker. `site` replaces the
+ * folder that the Worker's wrangler configuration names.
+ */
+export async function addDashboardToOwnWorker(project: Project, site?: string): Promise<void> {
+  const config = await readWranglerConfig(project, project.wranglerConfigPath)
+  const assets = config.env?.[process.env.CLOUDFLARE_ENV ?? '']?.assets ?? config.assets
+
+  // Cloudflare's Vite plugin ignores the configured folder, and takes the assets from Vite.
+  const folder =
+    site ?? (project.hasWorkerPlugin ? await project.publicFolder() : assets?.directory)
+  if (folder === undefined || assets?.binding !== 'ASSETS') {
+    process.stdout.write(
+      'This edge has no dashboard, because its Worker has no folder of assets bound as ASSETS.\n' +
+        'To add one, see node_modules/waypost/docs/guides/own-worker.md.\n',
+    )
+    return
+  }
+
+  copyDashboard(resolve(project.folder, folder))
 }

@@ -1,18 +1,20 @@
 // Starts the edge of `npx waypost dev`. It always runs in Miniflare. We start that ourselves if the
 // project has nothing but the edge, or if Cloudflare is to be simulated. Otherwise wrangler does.
 
+import { spawn } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
+import { createRequire } from 'node:module'
+import { dirname, join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { stripVTControlCharacters } from 'node:util'
 import type { Controls } from '../protocol/testing/controls.ts'
-import { buildForCloud } from './cloud-build.ts'
-import { CommandError } from './command-error.ts'
-import { startTool } from './dev-tool.ts'
+import { CommandError, say } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
+import { type EdgeBuild, packagedBuild } from './edge-build.ts'
 import { startPackagedEdge } from './local-edge.ts'
 import type { HostOptions, RunningWorker } from './miniflare.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
-import { say } from './output.ts'
 import { Project } from './project.ts'
 import { toolFolder, WAYPOST_FOLDER } from './tools.ts'
 import { writeWorker } from './worker-config.ts'
@@ -195,3 +197,85 @@ async function startInWrangler(
  */
 const EDGE_NOISE =
   /^(?:env\.\w+ |Binding +Resource|Your Worker has access|\[wrangler:\w+\] [A-Z]+ \/edge\/\S* [1-4])/
+
+/**
+ * Bundles an application's functions together with the edge, so that `--cloud` can run both in the
+ * simulated platform. Only the edge's bindings exist there. `site` is the folder of the built site,
+ * if there is one.
+ */
+async function buildForCloud(project: Project, site?: string): Promise<EdgeBuild> {
+  const { configPath, runtimeConfig: config } = await writeWorker(
+    project,
+    project.ensureWorkFolder('dev'),
+    site,
+  )
+  const folder = dirname(configPath)
+  const packaged = packagedBuild()
+
+  // wrangler bundles a deployment with this copy of esbuild, and with the same conditions.
+  const require = createRequire(project.resolveTool('wrangler/package.json'))
+  const esbuild: typeof import('esbuild') = require('esbuild')
+  const bundling = esbuild.build({
+    entryPoints: [join(folder, config.main)],
+    bundle: true,
+    write: false,
+    format: 'cjs',
+    target: 'es2024',
+    conditions: ['workerd', 'worker', 'browser'],
+    external: ['cloudflare:workers', 'node:*'],
+  })
+
+  const { outputFiles } = await bundling.catch((error) => {
+    // esbuild has printed the errors in the sources, but not a failure of its own.
+    if (!Array.isArray(error.errors)) {
+      throw error
+    }
+
+    throw new CommandError('The functions could not be bundled.', 'Fix the errors above.')
+  })
+
+  return {
+    ...packaged,
+    config: { ...packaged.config, compatibility_flags: config.compatibility_flags },
+    edgeSource: outputFiles.map(({ text }) => text).join(''),
+    assetsFolder: join(folder, config.assets.directory),
+  }
+}
+
+/**
+ * Runs the `dev` command of a tool, and prints its output except for the lines that match `hidden`.
+ */
+export function startTool(
+  project: Project,
+  tool: 'vite' | 'wrangler',
+  options: readonly string[],
+  hidden?: RegExp,
+) {
+  const script = join(project.findToolPackage(tool), 'bin', `${tool}.js`)
+  const child = spawn(process.execPath, [script, 'dev', ...options], {
+    cwd: project.folder,
+    stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'pipe'],
+  })
+
+  // When wrangler 4.173 is told to stop, it exits without stopping its esbuild, which soon dies
+  // with a dump of its goroutines. That process inherits stderr, so we give the tool a pipe that
+  // closes when we exit, instead of our terminal.
+  child.stderr?.pipe(process.stderr)
+
+  if (child.stdout !== null) {
+    createInterface(child.stdout).on('line', (line) => {
+      if (!hidden?.test(stripVTControlCharacters(line))) {
+        say(line)
+      }
+    })
+  }
+
+  const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
+  const stop = () => {
+    child.kill()
+    return ended
+  }
+  process.once('exit', stop)
+
+  return { ended, stop }
+}

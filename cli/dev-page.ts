@@ -4,8 +4,8 @@
 import { existsSync } from 'node:fs'
 import { type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
+import { say } from './command-error.ts'
 import { DEV_VARS } from './dev-vars.ts'
-import { say } from './output.ts'
 import type { Project, Vite } from './project.ts'
 
 /**

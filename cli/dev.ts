@@ -1,13 +1,11 @@
 // `npx waypost dev` runs the edge, its dashboard and the application on this machine, in one of
 // three ways. `chooseMode` picks among them.
 
-import { CommandError } from './command-error.ts'
-import { type LocalEdge, startEdge, throwEdgeStopped } from './dev-edge.ts'
+import { addDashboardToOwnWorker } from './assets.ts'
+import { CommandError, say } from './command-error.ts'
+import { type LocalEdge, startEdge, startTool, throwEdgeStopped } from './dev-edge.ts'
 import { servePage } from './dev-page.ts'
-import { startTool } from './dev-tool.ts'
 import { DEV_VARS, ensureDevVars } from './dev-vars.ts'
-import { say } from './output.ts'
-import { addDashboardToOwnWorker } from './own-worker-dashboard.ts'
 import { choosePort } from './ports.ts'
 import type { Project } from './project.ts'
 import { stopSignal } from './stop-signal.ts'

@@ -1,12 +1,45 @@
-// A *build* is an edge that has been bundled to run on this machine, for tests and for
-// `waypost dev --cloud`. It runs inside the *platform* (workers/testing/platform.ts), which
-// simulates Cloudflare's isolates, latency and quotas. `mainModule` joins the two into one Worker.
+// A build is an edge that has been bundled to run on this machine, for tests and for `waypost dev
+// --cloud`. It runs inside the platform (workers/testing/platform.ts), which simulates Cloudflare's
+// isolates, latency and quotas. `mainModule` joins the two into one Worker.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CloudOptions, PlatformOptions } from '../protocol/testing/controls.ts'
-import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
-import { withPrivateYjs } from './yjs-marker.ts'
+import type { CloudOptions, PlatformOptions, Vars } from '../protocol/testing/controls.ts'
+import {
+  BUILT_ASSETS,
+  BUILT_EDGE,
+  type EdgeConfig,
+  edgeConfig,
+  withPrivateYjs,
+} from './local-edge.ts'
+
+/** How an edge is configured and observed, wherever it runs. */
+export interface EdgeOptions {
+  /** Settings and secrets, in addition to the defaults. */
+  readonly vars?: Vars
+  /**
+   * Turns on the production-like mode: several isolates, client addresses, latency and the Free
+   * plan's limits.
+   */
+  readonly cloud?: boolean | CloudOptions
+  /** Receives each line that the edge logs. By default, they go to the terminal. */
+  readonly onLog?: (line: string) => void
+  /**
+   * Receives what a Tail Worker would: one event per invocation, with request headers redacted as
+   * on Cloudflare.
+   */
+  readonly onTail?: (event: Readonly<Record<string, unknown>>) => void
+}
+
+/** The options of `startEdge()` in `waypost/test`. They add what to run, and where. */
+export interface LaunchOptions extends EdgeOptions {
+  /** The build to run. Defaults to the edge that ships with this package. */
+  readonly build?: EdgeBuild
+  /** The port to listen on. Defaults to any free port. */
+  readonly port?: number
+  /** Where objects are stored. Default: a temporary folder. */
+  readonly stateFolder?: string
+}
 
 /** The defaults of the production-like mode, which the option `cloud` turns on. */
 const CLOUD_DEFAULTS: Required<CloudOptions> = {

@@ -11,7 +11,7 @@ import type { ChildProcess } from 'node:child_process'
 import { globSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { say } from './output.ts'
+import { say } from './command-error.ts'
 
 /** A SQLite file of one page holds only the header, because every table needs a page of its own. */
 const EMPTY_DATABASE_BYTES = 4_096

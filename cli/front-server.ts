@@ -1,30 +1,82 @@
 // The server that `waypost serve` puts in front of workerd. It exists to bound the memory that
-// WebSocket messages and request bodies can take (memory-pool.ts), which workerd does not.
+// WebSocket messages and request bodies can take, which workerd does not.
 //
 // Strangers reach this server before any of the edge's limits, so this file limits their
-// connections and requests. forward-request.ts and forward-upgrade.ts then pass on those that
-// remain.
+// connections and requests. forward.ts then passes on those that remain.
 
 import { once } from 'node:events'
-import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { createServer, IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { CoalescingRequest } from './coalescing-request.ts'
-import { CommandError } from './command-error.ts'
-import { forwardRequest } from './forward-request.ts'
-import { forwardUpgrade } from './forward-upgrade.ts'
 import {
+  type AddressList,
+  isAddressAllowed,
+  parseAddressList,
+  parseIpAddress,
+} from '../protocol/core/edge/settings/filter-lists.ts'
+import { CommandError } from './command-error.ts'
+import { forwardRequest, forwardUpgrade, hasBody } from './forward.ts'
+import {
+  type AddressGroup,
   DEFAULT_LIMITS,
   dropOnThrow,
   type FrontContext,
   type FrontServerLimits,
   HEADER_BYTES_MAX,
   logUnlessDisconnect,
+  MemoryPool,
+  ThrottledLog,
 } from './front-context.ts'
-import { HttpConnections } from './http-connections.ts'
-import { MemoryPool } from './memory-pool.ts'
-import { ThrottledLog } from './throttled-log.ts'
-import { hasBody } from './workerd-requests.ts'
+
+// `CoalescingRequest` merges the small chunks of a request's body.
+//
+// Node's streams limit the bytes that they queue, but not the chunks, and each queued chunk takes
+// hundreds of bytes of memory. A body of one-byte chunks would take a hundred times its size.
+
+/** Chunks wait until they have this many bytes together, or until the event loop's turn ends. */
+const BATCH_BYTES = 256
+
+class CoalescingRequest extends IncomingMessage {
+  #batch: Buffer[] = []
+  #batchBytes = 0
+  #isFlushScheduled = false
+
+  /** Node's parser calls this for each chunk, and with null at the end of the body. */
+  override push(chunk: Buffer | null): boolean {
+    if (chunk === null) {
+      this.#flush()
+      return super.push(null)
+    }
+
+    this.#batch.push(chunk)
+    this.#batchBytes += chunk.length
+
+    if (this.#batchBytes >= BATCH_BYTES) {
+      this.#flush()
+    } else if (!this.#isFlushScheduled) {
+      this.#isFlushScheduled = true
+      setImmediate(() => {
+        this.#isFlushScheduled = false
+        this.#flush()
+      })
+    }
+
+    // As with any stream, false tells the parser to pause.
+    return this.readableLength < this.readableHighWaterMark
+  }
+
+  #flush(): void {
+    const batch = this.#batch
+    this.#batch = []
+    this.#batchBytes = 0
+
+    if (batch.length > 0) {
+      super.push(batch.length === 1 ? batch[0] : Buffer.concat(batch))
+    }
+  }
+}
+
+// ---- the server ---------------------------------------------------------------------------------
 
 const SERVER_OPTIONS = {
   IncomingMessage: CoalescingRequest,
@@ -192,5 +244,126 @@ export class FrontServer {
       address,
       onAccepted: () => this.#httpConnections.delete(client),
     })
+  }
+}
+
+// ---- choosing a connection to close -------------------------------------------------------------
+
+// Tracks the front server's HTTP connections, to choose one to close when there are too many.
+//
+// Idle connections form one group, and the busy ones of each address form another. The largest
+// group loses its least recently used connection, so that a flood of either kind displaces only
+// itself.
+
+/** One subscriber may have a whole /48 of IPv6 addresses, so we ignore the remaining bits. */
+const IPV6_IGNORED_BITS = 80n
+const NO_PROXIES: AddressList = { kind: 'only', ranges: [] }
+
+type Group = AddressGroup | 'idle'
+
+class HttpConnections {
+  readonly #trustedProxies: AddressList
+  readonly #states = new Map<Duplex, { readonly group: Group; readonly unanswered: number }>()
+  /** Each set is in the order in which its connections last began or ended a request. */
+  readonly #groups = new Map<Group, Set<Duplex>>()
+
+  /** `trustedProxies` lists IP addresses and ranges, separated by commas. It may be empty. */
+  constructor(trustedProxies: string) {
+    const list = trustedProxies === '' ? NO_PROXIES : parseAddressList(trustedProxies)
+
+    // The other kinds of list allow everyone, or everyone but a few, which would be unsafe here.
+    if (list?.kind !== 'only') {
+      throw new RangeError(`"${trustedProxies}" is not a list of IP addresses`)
+    }
+
+    this.#trustedProxies = list
+  }
+
+  get size(): number {
+    return this.#states.size
+  }
+
+  /** Returns how many requests await their answer, or undefined for a deleted connection. */
+  countUnanswered(socket: Duplex): number | undefined {
+    return this.#states.get(socket)?.unanswered
+  }
+
+  add(socket: Duplex): void {
+    this.#moveTo(socket, 'idle', 0)
+  }
+
+  /** Returns where the request comes from. */
+  beginRequest(incoming: IncomingMessage): AddressGroup {
+    const socket = incoming.socket
+    const address = this.#findGroup(incoming)
+    this.#moveTo(socket, address, (this.countUnanswered(socket) ?? 0) + 1)
+
+    return address
+  }
+
+  endRequest(socket: Duplex): void {
+    const state = this.#states.get(socket)
+    if (state === undefined) {
+      return
+    }
+
+    const unanswered = state.unanswered - 1
+    this.#moveTo(socket, unanswered > 0 ? state.group : 'idle', unanswered)
+  }
+
+  delete(socket: Duplex): void {
+    const state = this.#states.get(socket)
+    if (state === undefined) {
+      return
+    }
+
+    const members = this.#groups.get(state.group)
+    this.#states.delete(socket)
+    members?.delete(socket)
+
+    if (members?.size === 0) {
+      this.#groups.delete(state.group)
+    }
+  }
+
+  chooseOneToClose(): Duplex | undefined {
+    let largest = new Set<Duplex>()
+    for (const members of this.#groups.values()) {
+      if (members.size > largest.size) {
+        largest = members
+      }
+    }
+
+    const [leastRecentlyUsed] = largest
+    return leastRecentlyUsed
+  }
+
+  #moveTo(socket: Duplex, group: Group, unanswered: number): void {
+    this.delete(socket)
+    this.#states.set(socket, { group, unanswered })
+
+    const members = this.#groups.get(group) ?? new Set()
+    members.add(socket)
+    this.#groups.set(group, members)
+  }
+
+  #findGroup({ headers, socket }: IncomingMessage): AddressGroup {
+    // Each proxy appends its sender to X-Forwarded-For, but a client can forge the earlier entries.
+    // So we walk from the right, and only for as long as the sender is a trusted proxy.
+    const forwarded = headers['x-forwarded-for']?.toString().split(',') ?? []
+    let addressText = socket.remoteAddress
+    while (forwarded.length > 0 && isAddressAllowed(this.#trustedProxies, addressText)) {
+      addressText = forwarded.pop()?.trim()
+    }
+
+    const address = parseIpAddress(addressText ?? '')
+    if (address === undefined) {
+      return 'unknown'
+    }
+
+    // IPv4 addresses are parsed into ::ffff:0:0/96, where all the bits that we keep are zero.
+    const range = address >> IPV6_IGNORED_BITS
+    const isIpv4 = range === 0n
+    return isIpv4 ? address : range
   }
 }

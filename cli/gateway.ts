@@ -13,7 +13,7 @@ import {
 } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
-import { createShortTextReader } from './ping-reader.ts'
+import { createShortTextReader } from './websocket-frames.ts'
 
 /** The default for `request.cf`. */
 const LOCATION = {

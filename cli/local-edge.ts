@@ -1,8 +1,8 @@
-// Finds the built edge that ships with the package, and runs it for `npx waypost dev`.
+// The built edge that ships with the package: where its files are, how its configuration is
+// adapted, and how `npx waypost dev` runs it.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { ClassConfig } from './edge-classes.ts'
 import { type HostOptions, type RunningWorker, startMiniflare } from './miniflare.ts'
 import { WAYPOST_FOLDER } from './tools.ts'
 
@@ -52,4 +52,53 @@ export function startPackagedEdge({
     assetsFolder: BUILT_ASSETS,
     modules,
   })
+}
+
+// ---- leaving out the classes of disabled features -----------------------------------------------
+
+interface ClassConfig {
+  readonly durable_objects: {
+    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
+  }
+  readonly exports: Readonly<Record<string, unknown>>
+}
+
+/** `optional` has the classes of each optional feature. Several features may share a class. */
+export function listDisabledClasses(
+  optional: Readonly<Record<string, readonly string[]>>,
+  enabledFeatures: readonly string[],
+): string[] {
+  const needed = enabledFeatures.flatMap((feature) => optional[feature] ?? [])
+  const all = new Set(Object.values(optional).flat())
+
+  return [...all].filter((name) => !needed.includes(name))
+}
+
+export function withoutClasses<Config extends ClassConfig>(
+  config: Config,
+  names: readonly string[],
+): Config {
+  const { durable_objects: objects, exports } = config
+  const bindings = objects.bindings.filter(({ class_name: name }) => !names.includes(name))
+  return {
+    ...config,
+    durable_objects: { ...objects, bindings },
+    exports: Object.fromEntries(Object.entries(exports).filter(([name]) => !names.includes(name))),
+  }
+}
+
+// ---- copies of Yjs ------------------------------------------------------------------------------
+
+// Yjs marks the global object, and logs an error if a second copy of it is evaluated, because types
+// from two copies do not mix. The edge's copy exchanges only bytes with the application's, and each
+// simulated isolate has its own, so for those the message would be a false alarm.
+
+const SHARED_MARK = '"__ $YJS$ __"'
+
+/**
+ * Makes the copy of Yjs in a bundle use a mark that no other copy sees. It has the same length, so
+ * the bundle's source map stays valid.
+ */
+export function withPrivateYjs(bundle: string): string {
+  return bundle.replaceAll(SHARED_MARK, 'Symbol()'.padEnd(SHARED_MARK.length))
 }

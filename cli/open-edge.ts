@@ -1,11 +1,15 @@
-// Keeps an edge from being opened to everyone by accident. An edge is *closed* if it requires an
-// access token, and *open* otherwise. The setting that closes it in development is in .dev.vars,
-// which neither `deploy` nor `serve` uses, so it is easy to forget in production.
+// Keeps an edge from being opened to everyone by accident. The setting that closes it in
+// development is in .dev.vars, which neither `deploy` nor `serve` uses, so it is easy to forget in
+// production.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { CLOUDFLARE_TURN_CENTS } from '../protocol/core/webrtc/paths/limits.ts'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
+
+/** What the commands say about an open edge that uses Cloudflare's TURN service. */
+export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`
 
 /** Either of these settings makes an edge require tokens. */
 const AUTH_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']

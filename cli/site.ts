@@ -1,14 +1,23 @@
-// Prepares a built site for Cloudflare: a copy of its folder with cache rules, preload links, and
-// a service worker.
+// Prepares a built site for Cloudflare: a copy of its folder with cache rules, preload links, and a
+// service worker, so that its start page also opens offline.
 //
-// A *hashed* file has a hash of its content in its name, so it never changes. Files are named by
+// A hashed file has a hash of its content in its name, so it never changes. Files are named by
 // their URL paths, such as `/index.html`.
 
 import { createHash } from 'node:crypto'
-import { cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { join, posix } from 'node:path'
-import { serviceWorkerSource } from './service-worker.ts'
-import { hashedFiles, hashedFolders, listFiles } from './site-files.ts'
+import { isDeepStrictEqual } from 'node:util'
+import { DAY_MS } from '../protocol/core/base/units.ts'
 
 const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
 /** Cloudflare allows 100 rules in `_headers`. We leave half of them to the application. */
@@ -162,4 +171,209 @@ function headersFile(
   // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
   // last.
   return `${rules.slice(0, RULES_MAX).join('')}${appRules}`
+}
+
+// ---- hashed files -------------------------------------------------------------------------------
+
+/**
+ * Matches the content hash that bundlers put before a file extension: eight base64url characters,
+ * or at least eight hex digits.
+ */
+const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
+/**
+ * Ordinary names are made of these parts, as in facebook, SemiBold, 20260101, 1200x630 and dark-2x.
+ */
+const NAME_PARTS = {
+  word: '[A-Z]?[a-z]{2,}',
+  acronym: '[A-Z]{2,}(?![a-z])',
+  number: '\\d+x?',
+  separator: '[_-]',
+}
+const ORDINARY_NAME = new RegExp(`^(?:${Object.values(NAME_PARTS).join('|')})+$`)
+/** Files and folders with these names are never published. */
+const PRIVATE_NAME = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
+
+/** Returns the URL paths of all files in the site. */
+function listFiles(source: string, folder = '/'): string[] {
+  return readdirSync(join(source, folder))
+    .filter((name) => !PRIVATE_NAME.test(name))
+    .sort()
+    .flatMap((name) =>
+      statSync(join(source, folder, name)).isDirectory()
+        ? listFiles(source, `${folder}${name}/`)
+        : folder + name,
+    )
+}
+
+/** Returns the files in `hashedFolders`, which can be trusted never to change. */
+function hashedFiles(files: readonly string[]): string[] {
+  const folders = hashedFolders(files)
+  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
+}
+
+/**
+ * Returns the topmost folders below `parent` that hold only files with content hashes. The site's
+ * root never counts, because its rule would cover every URL, even those that are not files.
+ */
+export function hashedFolders(files: readonly string[], parent = '/'): string[] {
+  return listSubfolders(files, parent).flatMap((folder) => {
+    const filesInFolder = files.filter((file) => file.startsWith(folder))
+    return areAllHashed(filesInFolder) ? [folder] : hashedFolders(filesInFolder, folder)
+  })
+}
+
+/** Returns the folders directly in `parent`, as paths that end with a slash. */
+function listSubfolders(files: readonly string[], parent: string): string[] {
+  const subfolders = new Set<string>()
+  for (const file of files) {
+    const slashIndex = file.indexOf('/', parent.length)
+    if (slashIndex !== -1) {
+      subfolders.add(file.slice(0, slashIndex + 1))
+    }
+  }
+
+  return [...subfolders]
+}
+
+/**
+ * A wrong guess would leave an outdated file in browser caches for a year. So every name must seem
+ * to have a hash, and at least half of those must also look random.
+ */
+function areAllHashed(files: readonly string[]): boolean {
+  const hashes = files.flatMap((file) => HASH.exec(posix.basename(file))?.[1] ?? [])
+  const randomCount = hashes.filter(looksRandom).length
+
+  return hashes.length === files.length && 2 * randomCount >= files.length
+}
+
+function looksRandom(hash: string): boolean {
+  return !ORDINARY_NAME.test(hash)
+}
+
+// ---- earlier releases ---------------------------------------------------------------------------
+
+// Keeps the hashed files of recent releases in the site, because a tab that was opened before a
+// deploy still loads code, fonts and images on demand. Their names cannot clash with newer ones.
+
+/** How long a release's files stay published after the next release has replaced it. */
+export const RELEASE_KEPT_MS = 14 * DAY_MS
+/** Cloudflare limits the number of files in a Worker. */
+export const RELEASES_MAX = 20
+
+/**
+ * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for each
+ * release, named after its time. Call `record` once the site has been published.
+ */
+export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
+  const releaseFolder = (timeMs: number) => join(archive, String(timeMs))
+  const newFiles = hashedFiles(listFiles(site))
+
+  // A release's age counts from when the next one replaced it. The newest is being replaced now.
+  const times = listReleaseTimes(archive)
+  const replacedAtMs = (index: number) => times[index + 1] ?? nowMs
+  const retained = times
+    .filter((_, index) => nowMs - replacedAtMs(index) < RELEASE_KEPT_MS)
+    .slice(-RELEASES_MAX)
+
+  for (const time of retained) {
+    cpSync(releaseFolder(time), site, { recursive: true, force: false })
+  }
+
+  function record(): void {
+    const expired = times.filter((time) => !retained.includes(time))
+    for (const time of expired) {
+      rmSync(releaseFolder(time), { recursive: true })
+    }
+
+    // Publishing the same files again must not push older releases out.
+    const last = retained.at(-1)
+    if (last !== undefined && isDeepStrictEqual(listFiles(releaseFolder(last)), newFiles)) {
+      return
+    }
+
+    mkdirSync(releaseFolder(nowMs), { recursive: true })
+    for (const file of newFiles) {
+      cpSync(join(site, file), join(releaseFolder(nowMs), file))
+    }
+  }
+
+  return { record }
+}
+
+function listReleaseTimes(archive: string): number[] {
+  const names = existsSync(archive) ? readdirSync(archive) : []
+
+  return names
+    .filter((name) => /^\d+$/.test(name))
+    .map(Number)
+    .sort((one, other) => one - other)
+}
+
+// ---- the service worker -------------------------------------------------------------------------
+
+/**
+ * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including
+ * the start page, are served from the cache only if the network fails, or if a proxy answers that
+ * the server behind it is down (status 502 or above). A new version waits until all tabs of the old
+ * one are closed, so that those tabs keep their files.
+ */
+function serviceWorkerSource(
+  version: string,
+  hashed: readonly string[],
+  others: readonly string[],
+): string {
+  return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
+const CACHE = 'waypost-site-${version}'
+const HASHED = ${JSON.stringify(hashed)}
+const OTHERS = ${JSON.stringify(others)}
+const BYPASS = /^\\/(api|auth|edge)(\\/|$)/
+
+addEventListener('install', (event) => event.waitUntil(fillCache()))
+addEventListener('activate', (event) => event.waitUntil(deleteOldCaches()))
+
+addEventListener('fetch', (event) => {
+  const { request } = event
+  const { origin, pathname } = new URL(request.url)
+  if (request.method !== 'GET' || origin !== location.origin || BYPASS.test(pathname)) {
+    return
+  }
+
+  if (HASHED.includes(pathname)) {
+    event.respondWith(cacheFirst(request, pathname))
+  } else if (OTHERS.includes(pathname)) {
+    event.respondWith(networkFirst(request, pathname))
+  } else if (request.mode === 'navigate') {
+    event.respondWith(networkFirst(request, '/'))
+  }
+})
+
+async function fillCache() {
+  const cache = await caches.open(CACHE)
+  await cache.addAll([...OTHERS, ...HASHED])
+}
+
+async function deleteOldCaches() {
+  const names = await caches.keys()
+  const oldNames = names.filter((name) => name.startsWith('waypost-site-') && name !== CACHE)
+  await Promise.all(oldNames.map((name) => caches.delete(name)))
+}
+
+async function cacheFirst(request, path) {
+  return (await readCache(path)) ?? fetch(request)
+}
+
+async function networkFirst(request, path) {
+  // The request fails while the device is offline, which is what the cache is for.
+  const response = await fetch(request).catch(() => undefined)
+  if (response !== undefined && response.status < 502) {
+    return response
+  }
+
+  return (await readCache(path)) ?? response ?? Response.error()
+}
+
+function readCache(path) {
+  return caches.match(path, { cacheName: CACHE, ignoreVary: true })
+}
+`
 }

@@ -3,7 +3,7 @@
 
 import type { Controls } from '../protocol/testing/controls.ts'
 import { newSecret } from './dev-vars.ts'
-import type { LaunchOptions } from './launch-options.ts'
+import type { LaunchOptions } from './edge-build.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 
 export type { CloudOptions, RequestRecord } from '../protocol/testing/controls.ts'

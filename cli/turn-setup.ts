@@ -5,9 +5,8 @@ import { turnFinding } from '../client/core/doctor/udp-checks.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn.ts'
 import { CommandError } from './command-error.ts'
-import { findAuthSetting, productionSettings } from './open-edge.ts'
+import { findAuthSetting, OPEN_TURN_RISK, productionSettings } from './open-edge.ts'
 import { testTurn } from './turn.ts'
-import { OPEN_TURN_RISK } from './turn-risk.ts'
 
 const ACCOUNT_API_BASE = 'https://api.cloudflare.com/client/v4'
 const TIMEOUT_MS = 15_000

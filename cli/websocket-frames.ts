@@ -1,4 +1,5 @@
-// Finds the ends of messages in the bytes that a WebSocket client sends to `waypost serve`.
+// Scans the bytes that a WebSocket client sends: for the ends of messages in `waypost serve`, and
+// for pings in a test edge.
 //
 // A message consists of one or more frames (RFC 6455, section 5.2). Each frame has:
 //
@@ -11,10 +12,10 @@
 const FINAL_BIT = 0x80
 const CONTROL_BIT = 0x08
 const MASKED_BIT = 0x80
-export const MASK_BYTES = 4
-export const SHORT_LENGTH_BITS = 0x7f
-export const LENGTH_IN_2_BYTES = 126
-export const LENGTH_IN_8_BYTES = 127
+const MASK_BYTES = 4
+const SHORT_LENGTH_BITS = 0x7f
+const LENGTH_IN_2_BYTES = 126
+const LENGTH_IN_8_BYTES = 127
 
 /** An attacker could send a flood of empty frames, so the scanner allocates no memory. */
 export class MessageScanner {
@@ -118,5 +119,71 @@ export class MessageScanner {
     }
 
     return skippedBytes
+  }
+}
+
+// ---- pings --------------------------------------------------------------------------------------
+
+// The gateway of a test edge counts pings, which are short text messages.
+
+/** Maximum length of a text message that can be a ping. */
+const PING_BYTES_MAX = 32
+/** The first byte of a frame that holds a whole text message. */
+const FINAL_TEXT_FRAME = 0x81
+
+/** Returns a function that takes each chunk, and calls `onText` for each short text message. */
+export function createShortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
+  let bytes = Buffer.alloc(0)
+
+  return (chunk) => {
+    bytes = Buffer.concat([bytes, chunk])
+
+    for (let frame = findFrame(bytes); frame !== undefined; frame = findFrame(bytes)) {
+      const { mask, payload, frameBytes } = frame
+      if (bytes[0] === FINAL_TEXT_FRAME && payload.length <= PING_BYTES_MAX) {
+        const unmasked = payload.map((byte, index) => byte ^ mask.readUInt8(index % MASK_BYTES))
+        onText(new TextDecoder().decode(unmasked))
+      }
+
+      bytes = bytes.subarray(frameBytes)
+    }
+  }
+}
+
+/** Returns the first frame in the bytes, or undefined if it has not arrived completely. */
+function findFrame(bytes: Buffer) {
+  const header = findLength(bytes)
+  if (header === undefined) {
+    return undefined
+  }
+
+  const payloadStart = header.maskStart + MASK_BYTES
+  const frameBytes = payloadStart + header.payloadBytes
+  if (bytes.length < frameBytes) {
+    return undefined
+  }
+
+  const mask = bytes.subarray(header.maskStart, payloadStart)
+  return { mask, payload: bytes.subarray(payloadStart, frameBytes), frameBytes }
+}
+
+/** The second byte holds a short length, or announces a longer one, which follows it. */
+function findLength(bytes: Buffer): { payloadBytes: number; maskStart: number } | undefined {
+  if (bytes.length < 2) {
+    return undefined
+  }
+
+  const shortLength = bytes.readUInt8(1) & SHORT_LENGTH_BITS
+  switch (shortLength) {
+    case LENGTH_IN_2_BYTES:
+      return bytes.length < 4 ? undefined : { payloadBytes: bytes.readUInt16BE(2), maskStart: 4 }
+
+    case LENGTH_IN_8_BYTES:
+      return bytes.length < 10
+        ? undefined
+        : { payloadBytes: Number(bytes.readBigUInt64BE(2)), maskStart: 10 }
+
+    default:
+      return { payloadBytes: shortLength, maskStart: 2 }
   }
 }

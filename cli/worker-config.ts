@@ -2,13 +2,18 @@
 // `deploy` uploads them, and `dev` and `serve` run them.
 
 import { rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, relative, sep } from 'node:path'
 import { copyDashboard } from './assets.ts'
-import { listDisabledClasses, withoutClasses } from './edge-classes.ts'
-import { BACKEND_MODULE, BUILT_EDGE, edgeConfig, LAZY_MODULES_FLAG } from './local-edge.ts'
+import {
+  BACKEND_MODULE,
+  BUILT_EDGE,
+  edgeConfig,
+  LAZY_MODULES_FLAG,
+  listDisabledClasses,
+  withoutClasses,
+} from './local-edge.ts'
 import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
-import { workerSource } from './worker-source.ts'
 import {
   importSettingChecks,
   type ModuleConfig,
@@ -90,7 +95,7 @@ export async function writeWorker(
 
 /**
  * The Durable Object classes of disabled features lose their bindings. Cloudflare refuses a deploy
- * that drops a class, so they are still exported, as *dormant* placeholders, unless the application
+ * that drops a class, so they are still exported, as dormant placeholders, unless the application
  * has declared them deleted.
  */
 function selectClasses(features: readonly string[], appConfig: WranglerConfig) {
@@ -129,8 +134,8 @@ function siteAssets({ assets }: WranglerConfig) {
 }
 
 /**
- * The *backend* is a client that runs in the Worker for the application's server. This has wrangler
- * upload it as a module of its own. Otherwise every new isolate would parse it.
+ * Has wrangler upload the backend's client as a module of its own. Otherwise every new isolate
+ * would parse it.
  */
 export function withLazyBackend(config: ModuleConfig): ModuleConfig {
   // wrangler searches only one folder for modules. If the application needs that for itself, the
@@ -164,4 +169,88 @@ export function mergeFlags(
   }
 
   return [...flags]
+}
+
+// ---- the Worker's source ------------------------------------------------------------------------
+
+// This repository's wrangler.toml uses it too.
+
+/** A disabled feature's object postpones its alarm by a week, because each alarm is billed. */
+const DORMANT_ALARM_MS = 7 * 86_400_000
+
+/** Returns the quoted specifier with which a module in `folder` imports the file at `path`. */
+export const importSpecifier = (folder: string, path: string) =>
+  JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)
+
+interface WorkerParts {
+  /** The names of the enabled optional features. */
+  readonly features: readonly string[]
+  /** The classes of disabled features, which are exported as placeholders. */
+  readonly dormantClasses: readonly string[]
+  /** The path of the application's functions, if it has any. */
+  readonly functions: string | undefined
+  readonly hasSite: boolean
+}
+
+/** Returns the source of a Worker that will be saved in `folder`. */
+export function workerSource(folder: string, parts: WorkerParts): string {
+  const { features, functions } = parts
+  const edgeModule = (name: string) => importSpecifier(folder, join(BUILT_EDGE, `${name}.js`))
+
+  const imports = [`import { edge, site } from ${edgeModule('index')}`]
+  if (functions !== undefined) {
+    imports.push(`import functions from ${importSpecifier(folder, functions)}`)
+  }
+
+  const classModules = ['objects', ...features.map((name) => `feature-${name}`)]
+  const classExports = classModules.map((name) => `export * from ${edgeModule(name)}`)
+
+  return `// Made by \`npx waypost\`. Changes are lost.
+${imports.join('\n')}
+
+${classExports.join('\n')}
+export default ${handlerSource(parts)}
+${dormantSource(parts.dormantClasses)}`
+}
+
+/** `site()` moves the edge from `/` to `/edge`, to make space for the application. */
+function handlerSource({ functions, hasSite }: WorkerParts): string {
+  if (functions !== undefined) {
+    return 'site(edge(), functions)'
+  }
+
+  return hasSite ? 'site(edge())' : 'edge()'
+}
+
+/**
+ * Returns the source of placeholders for the classes of disabled features. Cloudflare refuses a
+ * deploy that drops a class, and we do not know which features earlier deploys had.
+ *
+ * Only leftovers can wake a placeholder: a socket, an alarm, or the revocation of a user who once
+ * had a socket there. It closes its sockets, and keeps its data and its alarm for the day when the
+ * feature is enabled again.
+ */
+function dormantSource(classes: readonly string[]): string {
+  return `
+import { DurableObject } from 'cloudflare:workers'
+
+class Dormant extends DurableObject {
+  webSocketMessage(socket) {
+    this.webSocketClose(socket)
+  }
+  webSocketClose(socket) {
+    socket.close(1001, 'this feature has been disabled')
+  }
+  hasSocketsOf() {
+    return false
+  }
+  recheckSockets() {
+    return false
+  }
+  alarm() {
+    return this.ctx.storage.setAlarm(Date.now() + ${DORMANT_ALARM_MS})
+  }
+}
+${classes.map((name) => `export class ${name} extends Dormant {}`).join('\n')}
+`
 }

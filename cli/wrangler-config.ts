@@ -1,5 +1,5 @@
-// Reads the application's wrangler configuration, and checks it. The edge's *settings* are the
-// `vars` in it.
+// Reads the application's wrangler configuration, and checks it. The edge's settings are the `vars`
+// in it.
 
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'

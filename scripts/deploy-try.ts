@@ -4,9 +4,8 @@
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { CommandError } from '../cli/command-error.ts'
+import { CommandError, say } from '../cli/command-error.ts'
 import { doctor } from '../cli/doctor/index.ts'
-import { say } from '../cli/output.ts'
 import { root } from './paths.ts'
 
 /** wrangler stores the temporary account here, and reuses it until it expires. */

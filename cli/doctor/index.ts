@@ -25,10 +25,9 @@ import { VERSION } from '../../protocol/core/base/version.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import { edgeUrl, isLocal, tokenOption } from '../admin-api.ts'
-import { CommandError } from '../command-error.ts'
-import { say, showProgress } from '../output.ts'
+import { CommandError, say, showProgress } from '../command-error.ts'
+import { OPEN_TURN_RISK } from '../open-edge.ts'
 import { testTurn } from '../turn.ts'
-import { OPEN_TURN_RISK } from '../turn-risk.ts'
 import { type JourneyOptions, runJourney } from './journey.ts'
 
 export interface DoctorOptions extends JourneyOptions {

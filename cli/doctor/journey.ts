@@ -1,4 +1,4 @@
-// The doctor's *journey* uses an edge as an application would, and concentrates on what can differ
+// The doctor's journey uses an edge as an application would, and concentrates on what can differ
 // between Cloudflare and a local workerd: hibernation and storage.
 //
 // It joins a room, and stores a mail, a document and a DHT record. It then stays silent until the
@@ -20,8 +20,7 @@ import { type MailStatus, openMail } from '../../client/mail/index.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { duration, milliseconds } from '../../protocol/core/base/format.ts'
 import { findAdminToken, isLocal, tokenOption } from '../admin-api.ts'
-import { CommandError } from '../command-error.ts'
-import { showProgress } from '../output.ts'
+import { CommandError, showProgress } from '../command-error.ts'
 
 /**
  * An object can hibernate after ten idle seconds (December 2026,

@@ -4,18 +4,32 @@
 
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
+import { request as httpRequest } from 'node:http'
+import { request as httpsRequest } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { getClient } from '../../../client/core/client.ts'
+import type { Edge } from '../../../client/core/edge/edge.ts'
+import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
+import { createClient, type ReadyWaypost } from '../../../client/index.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
-import { AdminApi } from '../../admin-api.ts'
-import { CommandError } from '../../command-error.ts'
-import { say } from '../../output.ts'
-import { saveBackup } from './backup.ts'
-import { type FilePage, readBackup } from './backup-file.ts'
-import { DrillData } from './drill-data.ts'
-import { inParallel, secondsSince } from './progress.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { accessMac, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
+import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
+import { AdminApi, downloadWithRetries, tokenOption, withRetries } from '../../admin-api.ts'
+import { CommandError, say, showProgress } from '../../command-error.ts'
+import {
+  type FilePage,
+  inParallel,
+  listObjects,
+  readBackup,
+  readObjects,
+  STORAGE_ROUTE,
+  saveBackup,
+  secondsSince,
+} from './backup.ts'
 import { restoreFile } from './restore.ts'
-import { listObjects, readObjects, STORAGE_ROUTE } from './storage-reader.ts'
 
 /** Maximum number of items that a drill writes. More would exceed the quota of its mailboxes. */
 const COUNT_MAX = 100_000
@@ -136,4 +150,226 @@ async function hashObjects(pages: AsyncIterable<FilePage>): Promise<Map<string, 
   }
 
   return digests
+}
+
+// ---- the test data ------------------------------------------------------------------------------
+
+// It consists of random messages in mailboxes, and records in the DHT. It is written and read back
+// through the same routes that applications use.
+
+const MESSAGE_BYTES = 4_096
+const RECORD_BYTES = 1_024
+const USER_COUNT = 10
+/**
+ * Number of concurrent writes. Messages that reach a mailbox together are stored in one
+ * transaction, which is faster.
+ */
+const PUTS_PARALLEL = 32
+const PUT_TIMEOUT_MS = 20_000
+/** If a drill is interrupted, its messages and records expire after this time. */
+const TTL_S = 6 * 3_600
+/**
+ * The drill compares every restored row with the backup. It also reads a sample of mailboxes and
+ * records the way a user would.
+ */
+const SAMPLED_MAILBOXES = 2
+const SAMPLED_RECORDS = 100
+
+const sha256 = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest()
+
+/** Records are stored under the hash of their content, written in the same format as a peer id. */
+const computeRecordKey = (record: Uint8Array) => peerIdText(sha256(record))
+
+/** A client that writes test data. Its messages go to its own mailbox. */
+interface DrillUser {
+  /** The client's identity and cryptography, and a `fetch` that adds its credentials. */
+  readonly services: FeatureHost
+  /** The client's connection to the edge, for the requests that bypass `fetch`. */
+  readonly edgeConnection: Edge
+  /** The key with which a sender may write to this user's mailbox. */
+  readonly accessKey: Buffer
+  /** The hashes of the messages that were written to that mailbox. */
+  readonly messageHashes: Set<string>
+}
+
+interface MessagePage {
+  readonly messages: readonly { readonly envelope: string }[]
+  readonly cursor: string
+  readonly more: boolean
+}
+
+class DrillData {
+  readonly #edgeUrl: URL
+  readonly #users: DrillUser[] = []
+  readonly #recordKeys: string[] = []
+  readonly #clients: ReadyWaypost[] = []
+
+  constructor(edgeUrl: URL) {
+    this.#edgeUrl = edgeUrl
+  }
+
+  /** Connects the users, and gives each one's mailbox an access key. */
+  async open(network: string): Promise<void> {
+    const { access } = await withRetries<{ access: string }>(this.#edgeUrl, () =>
+      fetch(new URL('v1/bootstrap', this.#edgeUrl)),
+    )
+    const options = { network, relayOnly: true, ...tokenOption(this.#edgeUrl, network) }
+    if (access !== 'open' && options.token === undefined) {
+      throw new CommandError(
+        'This edge is closed, and a drill writes as a user.',
+        'Set TOKEN_SECRET in the environment.',
+      )
+    }
+
+    while (this.#users.length < USER_COUNT) {
+      const client = await createClient({ edge: this.#edgeUrl.href, ...options }).ready
+      this.#clients.push(client)
+
+      const services = getFeatureHost(client, 'drill')
+      const accessKey = randomBytes(32)
+      const body = JSON.stringify({ keys: [accessKey.toString('base64url')], strangers: false })
+      const headers = { 'Content-Type': 'application/json' }
+      await this.#request(services, `v1/mailboxes/${services.self.id}/access`, {
+        method: 'PUT',
+        headers,
+        body,
+      })
+
+      this.#users.push({
+        services,
+        edgeConnection: getClient(client).parts.edges.current,
+        accessKey,
+        messageHashes: new Set(),
+      })
+    }
+  }
+
+  /** Writes `count` items, half of them messages and half DHT records. */
+  async write(count: number): Promise<void> {
+    await inParallel(
+      Array(count).keys(),
+      (index) => {
+        showProgress(`Writing ${index + 1} of ${count}`)
+
+        // Concurrent writes go to the same mailbox, so that they can share a transaction.
+        const batchNumber = Math.floor(index / PUTS_PARALLEL)
+        const user = this.#users[batchNumber % USER_COUNT] as DrillUser
+        return index % 2 === 0 ? this.#putMessage(user) : this.#putRecord(user)
+      },
+      PUTS_PARALLEL,
+    )
+  }
+
+  /** Reads a sample of the messages and records. Returns how many of them are missing. */
+  async countMissing(): Promise<number> {
+    let missing = 0
+
+    await inParallel(this.#users.slice(0, SAMPLED_MAILBOXES), async (user) => {
+      // `missing += await …` would read the sum too early, and lose concurrent additions.
+      const missingHere = await this.#countMissingMessages(user)
+      missing += missingHere
+    })
+
+    await inParallel(this.#recordKeys.slice(0, SAMPLED_RECORDS), async (key) => {
+      if (!(await this.#hasRecord(key))) {
+        missing++
+      }
+    })
+
+    return missing
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#clients.map((client) => client.close()))
+  }
+
+  async #countMissingMessages({ services, messageHashes }: DrillUser): Promise<number> {
+    const unread = new Set(messageHashes)
+    const path = `v1/mailboxes/${services.self.id}/messages`
+
+    let page: MessagePage | undefined
+    do {
+      const query: string = page === undefined ? '' : `?cursor=${page.cursor}`
+      page = await this.#request<MessagePage>(services, path + query, {})
+
+      for (const { envelope } of page.messages) {
+        unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
+      }
+    } while (page.more)
+
+    return unread.size
+  }
+
+  /** Anyone can read a record, so it does not matter which user has written it. */
+  async #hasRecord(key: string): Promise<boolean> {
+    const { services } = this.#users[0] as DrillUser
+    const record = await downloadWithRetries(this.#edgeUrl, () =>
+      services.edge.fetch(`v1/dht/records/${key}`),
+    )
+
+    return record !== undefined && computeRecordKey(record) === key
+  }
+
+  async #putMessage(user: DrillUser): Promise<void> {
+    const { services, accessKey, messageHashes } = user
+    const envelope = randomBytes(MESSAGE_BYTES)
+    const digest = sha256(envelope)
+
+    const day = utcDayNumber(Date.now())
+    const mac = await accessMac(services.suite.hash, accessKey, services.self.bytes, day, digest)
+    const proof = { kind: 'access', day, mac } as const
+
+    const body = encodePutBatch([{ priority: 'normal', ttlS: TTL_S, proof, envelope }])
+    await this.#put(user, 'POST', `v1/mailboxes/${services.self.id}/messages`, body)
+    messageHashes.add(digest.toString('hex'))
+  }
+
+  async #putRecord(user: DrillUser): Promise<void> {
+    const body = randomBytes(RECORD_BYTES)
+    const key = computeRecordKey(body)
+    await this.#put(user, 'PUT', `v1/dht/records/${key}?ttl=${TTL_S}`, body)
+    this.#recordKeys.push(key)
+  }
+
+  /**
+   * Uses node:http for the first attempt, because `fetch` is slow enough to make this process the
+   * bottleneck.
+   */
+  async #put(
+    { services, edgeConnection }: DrillUser,
+    method: string,
+    path: string,
+    body: Uint8Array<ArrayBuffer>,
+  ): Promise<void> {
+    const headers = { Authorization: await getAuthorization(edgeConnection) }
+    const send = edgeConnection.url.protocol === 'https:' ? httpsRequest : httpRequest
+
+    // Any failure is left to the second attempt, which retries and reports its cause.
+    const isStored = await new Promise((resolve) => {
+      const request = send(edgeConnection.urlOf(path), { method, headers, timeout: PUT_TIMEOUT_MS })
+      request.on('response', (response) => resolve(response.resume().statusCode === 201))
+      request.on('timeout', () => request.destroy())
+      request.on('error', () => resolve(false))
+      request.end(body)
+    })
+
+    if (!isStored) {
+      await this.#request(services, path, { method, body })
+    }
+  }
+
+  #request<Answer>(services: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
+    return withRetries(this.#edgeUrl, () => services.edge.fetch(path, { ...init, withPass: true }))
+  }
+}
+
+/**
+ * Returns the header that the client's own `fetch` would send. It holds the pass, followed by the
+ * encoded access token if there is one.
+ */
+async function getAuthorization(edgeConnection: Edge): Promise<string> {
+  const pass = await edgeConnection.pass()
+  const token = await edgeConnection.client.tokens?.latest()
+
+  return `Bearer ${pass}${token ?? ''}`
 }

@@ -1,18 +1,19 @@
 // `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in
 // time.
-//
-// An *object* is a Durable Object, and a *store* is one kind of object, such as the mailboxes. A
-// backup holds each object's storage as a run of *pages*, each of which fits into one request.
 
 import { storeName } from '../../../protocol/admin/recovery/catalog.ts'
 import type { PageOutcome } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
-import { CommandError } from '../../command-error.ts'
-import { say, showProgress } from '../../output.ts'
-import { type FilePage, readBackup } from './backup-file.ts'
-import { inParallel, secondsSince } from './progress.ts'
-import { listObjects, STORAGE_ROUTE } from './storage-reader.ts'
+import { CommandError, say, showProgress } from '../../command-error.ts'
+import {
+  type FilePage,
+  inParallel,
+  listObjects,
+  readBackup,
+  STORAGE_ROUTE,
+  secondsSince,
+} from './backup.ts'
 
 const USAGE = 'restore https://my-app.example/edge backup.gz'
 const ISO_TIME_WITH_ZONE = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/

@@ -1,7 +1,7 @@
 // Tests how long the admin commands keep trying while their requests are rate limited.
 
 import { expect, it, vi } from 'vitest'
-import { withRetries } from '../../../cli/admin-retries.ts'
+import { withRetries } from '../../../cli/admin-api.ts'
 
 const EDGE = new URL('https://my-app.example/edge/')
 

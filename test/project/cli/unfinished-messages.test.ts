@@ -3,8 +3,8 @@
 import { PassThrough } from 'node:stream'
 import { setImmediate as settle } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { MemoryPool, POOL_BYTES } from '../../../cli/memory-pool.ts'
-import { forwardWholeMessages } from '../../../cli/unfinished-messages.ts'
+import { forwardWholeMessages } from '../../../cli/forward.ts'
+import { MemoryPool, POOL_BYTES } from '../../../cli/front-context.ts'
 import { MessageScanner } from '../../../cli/websocket-frames.ts'
 
 const hex = (text: string, zeros = 0) =>
