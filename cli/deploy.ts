@@ -267,7 +267,7 @@ function newAdminToken(setTokenCommand: string): string | undefined {
  * These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in
  * December 2026.
  */
-export const COST_NOTICE = `
+const COST_NOTICE = `
 What this can cost
   A free account gives all its Workers together 100,000 requests, 100,000 Durable Object requests and 100,000 written rows a day.
   When one of these is used up, the edge fails until 00:00 UTC. A paid account is billed for the excess instead.
@@ -279,7 +279,7 @@ What this can cost
   Spending limits do not cover stored data, or messages on open WebSockets. Rate limiting rules do not cover workers.dev.`
 
 /** Warns if the deployed Worker's vars and secrets let everyone in without an access token. */
-export function warnOfOpenEdge(
+function warnOfOpenEdge(
   deployedVarsAndSecrets: Readonly<Record<string, unknown>>,
   setTokenSecretCommand: string,
 ): void {
@@ -298,7 +298,7 @@ export function warnOfOpenEdge(
   }
 }
 
-export function warnOfInvocationLogs({ observability }: WranglerConfig): void {
+function warnOfInvocationLogs({ observability }: WranglerConfig): void {
   const { enabled, logs } = observability ?? {}
   const hasLogs = logs?.enabled ?? enabled
   if (hasLogs && logs?.invocation_logs !== false) {
@@ -310,7 +310,7 @@ export function warnOfInvocationLogs({ observability }: WranglerConfig): void {
 }
 
 /** Warns of secrets that the application has in development, but that the deployed Worker lacks. */
-export function warnOfLocalSecrets(
+function warnOfLocalSecrets(
   project: Project,
   deployedSecretNames: readonly string[],
   setSecretCommand: string,
@@ -330,7 +330,7 @@ export function warnOfLocalSecrets(
  * Warns if the edge requires access tokens in development, but may not once it is deployed. This is
  * for a dry run, which does not contact Cloudflare, and so knows only the Worker's vars.
  */
-export function warnIfAuthIsOnlyLocal(
+function warnIfAuthIsOnlyLocal(
   project: Project,
   vars: Readonly<Record<string, unknown>>,
 ): void {

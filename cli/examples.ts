@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 
 /** The built file is one folder deeper than its source. */
 const PATH = import.meta.url.endsWith('.ts') ? '../examples' : '../../examples'
-export const EXAMPLES_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
+const EXAMPLES_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
 
 export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
   .filter((entry) => entry.isDirectory() && !['shared', 'node_modules'].includes(entry.name))

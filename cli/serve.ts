@@ -260,7 +260,7 @@ function pinnedWrangler(project: Project): string {
 //                  and the scripts of recent releases
 //   lock           held while the server runs
 
-export interface DataFolder {
+interface DataFolder {
   readonly settingsFile: string
   /** The folder `state/`. */
   readonly state: string
@@ -271,7 +271,7 @@ export interface DataFolder {
 }
 
 /** Creates the folder if necessary. Throws if another server is using it. */
-export function lockDataFolder(folder: string): DataFolder {
+function lockDataFolder(folder: string): DataFolder {
   const { path, lock } = lockFolder(folder)
   const state = join(path, 'state')
   refuseOrphan(state)

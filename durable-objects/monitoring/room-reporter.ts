@@ -183,7 +183,7 @@ class RoomReporter implements RoomObserver {
     }
   }
 
-  /** Counts relayed messages, refusals and failed deliveries. Returns true if it has counted one. */
+  /** Counts relayed messages, refusals and failed deliveries. Returns true if it did. */
   #countEffect(effect: RoomEffect): boolean {
     switch (effect.kind) {
       case 'send':

@@ -20,6 +20,9 @@ const RECONNECT_AFTER_MS = 3_000
 /** Minimum interval between two snapshots, even if the reporting period is shorter. */
 const SNAPSHOT_EVERY_MIN_MS = 1_000
 
+/** Maximum number of peers whose joins and leaves a stream reports. */
+const WATCH_PEERS_MAX = 500
+
 const EVENTS_DESCRIPTION = `${WHO_SEES}
 
 The edge checks for changes every ${CACHE_LIFETIME_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${STREAM_LIFETIME_MS / 60_000} minutes, and
@@ -126,9 +129,6 @@ function createEventStream(
 }
 
 // ---- snapshots ----------------------------------------------------------------------------------
-
-/** Maximum number of peers whose joins and leaves a stream reports. */
-const WATCH_PEERS_MAX = 500
 
 interface WatchedNetwork {
   readonly c: EdgeContext

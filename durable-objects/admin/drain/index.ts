@@ -5,7 +5,7 @@ import type { ObjectFeature } from '../../core/feature.ts'
 
 const LEAVE_AT = 'leaveAtMs'
 
-export class DrainSwitch implements DrainService {
+class DrainSwitch implements DrainService {
   readonly #kv: SyncKvStorage
 
   constructor(ctx: DurableObjectState) {

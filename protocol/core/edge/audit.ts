@@ -1,5 +1,5 @@
-// The audit log, which records each use of the admin token. workers/core/admin-token.ts writes it, and a
-// service stores it.
+// The audit log, which records each use of the admin token. The Worker writes it, and a service
+// stores it.
 
 import { DAY_MS } from '../base/units.ts'
 

@@ -10,7 +10,7 @@ import { integer } from './settings/setting-types.ts'
  */
 export const REPORT_EVERY_MS = 300_000
 /** Minimum report interval. A shorter interval in the settings is raised to this value. */
-export const REPORT_EVERY_MIN_MS = 200
+const REPORT_EVERY_MIN_MS = 200
 
 export const REPORT_SETTING = integer(
   'How often clients report their links, in ms. 0 turns off all network metrics',

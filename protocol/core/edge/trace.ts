@@ -91,7 +91,7 @@ export const newSpanId = (random: (length: number) => Uint8Array) => toHex(rando
 // Ids are hexadecimal, times are decimal strings in nanoseconds, and kinds and statuses are
 // numbers. See https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding
 
-export const SPAN_KIND = { internal: 1, server: 2, client: 3 } as const
+const SPAN_KIND = { internal: 1, server: 2, client: 3 } as const
 
 export interface Span {
   readonly traceId: string

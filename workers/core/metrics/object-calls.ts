@@ -294,7 +294,7 @@ export function areObjectsSlow(nowMs: number): boolean {
   return calls >= SLOW_CALLS_MIN && late >= calls * SLOW_SHARE
 }
 
-/** Called by warm-up.ts, so that its fake request at startup leaves no trace. */
+/** Called after the rehearsal at startup, so that its fake request leaves no trace. */
 export function resetCountersAndBreakers(): void {
   const classes = objectClasses()
   resetCounters()

@@ -1,5 +1,5 @@
 // Refuses requests for optional features and networks that the deployment has not enabled. Each
-// error names the line of configuration to add. optional-features.ts describes the two ways to
+// error names the line of configuration to add. ../optional-features.ts describes the two ways to
 // enable a feature.
 
 import { matches } from '../../../protocol/core/access/access.ts'

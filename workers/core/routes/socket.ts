@@ -34,7 +34,7 @@ export const SOCKET_ROUTE_DEFAULTS = {
   errors: { 426: ['upgrade-required'] },
 } as const
 
-/** A `Route` without the fields of `SOCKET_ROUTE_DEFAULTS`. route.ts documents the others. */
+/** A `Route` without the fields of `SOCKET_ROUTE_DEFAULTS`. ../route.ts documents the others. */
 interface SocketRoute extends SocketParameters {
   readonly summary: string
   readonly description?: string
