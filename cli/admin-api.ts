@@ -7,7 +7,7 @@ import { outOfQuota } from '../client/core/doctor/request.ts'
 import { createToken } from '../client/create-token.ts'
 import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
 import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './terminal.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
 const LOOPBACK_HOSTS = ['localhost', '127.0.0.1', '[::1]']

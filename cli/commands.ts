@@ -3,7 +3,7 @@
 
 import { extname } from 'node:path'
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
-import { CommandError, helpHint, say } from './command-error.ts'
+import { CommandError, helpHint, say } from './terminal.ts'
 import { EXAMPLES } from './examples.ts'
 import { parsePort } from './ports.ts'
 import { Project } from './project.ts'
@@ -47,7 +47,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
     },
     async run([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) {
-      const { dev } = await import('./dev.ts')
+      const { dev } = await import('./dev/dev.ts')
       return dev(new Project('.'), {
         folder,
         port: parsePort(port),
@@ -72,7 +72,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
     },
     async run([folder], values) {
-      const { deploy } = await import('./deploy.ts')
+      const { deploy } = await import('./deploy/deploy.ts')
       return deploy(new Project('.'), folder, {
         isDryRun: values['dry-run'] ?? false,
         isTemporary: values.temporary ?? false,
@@ -108,7 +108,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
     },
     async run([folder], values) {
-      const { serve } = await import('./serve.ts')
+      const { serve } = await import('./serve/serve.ts')
       return serve(new Project('.'), folder, values)
     },
   }),
@@ -119,7 +119,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'You need this only if you run wrangler yourself. dev, deploy and serve do it for you.',
     options: {},
     async run([folder]) {
-      const { assets } = await import('./assets.ts')
+      const { assets } = await import('./worker/assets.ts')
       return assets(folder)
     },
   }),
@@ -242,7 +242,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
   wrangler: {
     summary: "Run Cloudflare's wrangler, also if your app does not have it installed",
     async run(_, args) {
-      const { runWrangler } = await import('./wrangler.ts')
+      const { runWrangler } = await import('./deploy/wrangler.ts')
       process.exitCode = runWrangler(new Project('.'), args, 'inherit').status ?? 1
     },
   },

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseEnv } from 'node:util'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './terminal.ts'
 
 export const DEV_VARS = '.dev.vars'
 

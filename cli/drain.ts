@@ -3,7 +3,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { AdminApi } from './admin-api.ts'
-import { say } from './command-error.ts'
+import { say } from './terminal.ts'
 
 export async function drain(edge: string | undefined, isUndo: boolean): Promise<void> {
   const api = new AdminApi(edge, 'drain https://my-app.example/edge')

@@ -3,7 +3,7 @@
 // expected failures without a stack trace.
 
 import { VERSION } from '../protocol/core/base/version.ts'
-import { CommandError, helpHint } from './command-error.ts'
+import { CommandError, helpHint } from './terminal.ts'
 import { COMMANDS } from './commands.ts'
 import { isNodeRecent, runOnRecentNode } from './tools.ts'
 

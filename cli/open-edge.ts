@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { CLOUDFLARE_TURN_CENTS } from '../protocol/core/webrtc/paths/limits.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './terminal.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
 /** What the commands say about an open edge that uses Cloudflare's TURN service. */

@@ -1,7 +1,7 @@
 // Chooses the port of a local edge, for `npx waypost dev`, `npm start` and `npm run demo`.
 
 import { createServer } from 'node:net'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './terminal.ts'
 
 /** The default port, which all the examples connect to. */
 const EDGE_PORT = 8787

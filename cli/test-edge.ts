@@ -3,8 +3,8 @@
 
 import type { Controls } from '../protocol/testing/controls.ts'
 import { newSecret } from './dev-vars.ts'
-import type { LaunchOptions } from './edge-build.ts'
-import { startMiniflareEdge } from './miniflare-edge.ts'
+import type { LaunchOptions } from './local-edge/edge-build.ts'
+import { startMiniflareEdge } from './local-edge/miniflare-edge.ts'
 
 export type { CloudOptions, RequestRecord } from '../protocol/testing/controls.ts'
 export type { Meters, Usage } from '../protocol/testing/ledger.ts'

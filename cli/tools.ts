@@ -18,7 +18,7 @@ import {
 import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './terminal.ts'
 import { onNpmExit } from './stop-signal.ts'
 
 /** The folder in which Waypost itself is installed. */

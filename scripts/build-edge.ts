@@ -10,7 +10,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { unstable_readConfig } from 'wrangler'
-import { BACKEND_MODULE, withoutClasses, withPrivateYjs } from '../cli/local-edge.ts'
+import { BACKEND_MODULE, withoutClasses, withPrivateYjs } from '../cli/local-edge/local-edge.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
 import * as features from '../workers/features.ts'
 import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
@@ -67,7 +67,7 @@ EdgeObject.features.push(...Object.values(objectFeatures))`
 
 const featureSource = (name: string) => `${objectsSource(name)}
 import * as features from 'part:${name}:${WORKER_FEATURES}'
-import { exportedFeatures } from './workers/core/middleware/enabled.ts'
+import { exportedFeatures } from './workers/core/enabled.ts'
 for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
 
 const edgeSource = (list: string) => `import { edgeWith } from './workers/mounted-edge.ts'
@@ -190,7 +190,7 @@ const externalBackend: Plugin = {
   },
 }
 
-/** Bundles a part of `waypost/test`. cli/edge-build.ts puts the parts together. */
+/** Bundles a part of `waypost/test`. cli/local-edge/edge-build.ts puts the parts together. */
 async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string> {
   const single = {
     entryPoints: [entry],

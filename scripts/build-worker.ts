@@ -4,8 +4,8 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { edgeConfig, listDisabledClasses } from '../cli/local-edge.ts'
-import { workerSource } from '../cli/worker-config.ts'
+import { edgeConfig, listDisabledClasses } from '../cli/local-edge/local-edge.ts'
+import { workerSource } from '../cli/worker/worker-config.ts'
 import { buildEdge } from './build-edge.ts'
 import { dist } from './paths.ts'
 import { enabledFeatures } from './wrangler-vars.ts'

@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { CommandError, say } from '../cli/command-error.ts'
+import { CommandError, say } from '../cli/terminal.ts'
 import { doctor } from '../cli/doctor/index.ts'
 import { root } from './paths.ts'
 

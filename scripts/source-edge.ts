@@ -5,8 +5,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { BuildOptions } from 'esbuild'
 import { parse } from 'smol-toml'
-import { LAZY_MODULES_FLAG } from '../cli/local-edge.ts'
-import type { WorkerConfig } from '../cli/miniflare.ts'
+import { LAZY_MODULES_FLAG } from '../cli/local-edge/local-edge.ts'
+import type { WorkerConfig } from '../cli/local-edge/miniflare.ts'
 import { root } from './paths.ts'
 
 export interface SourceConfig extends WorkerConfig {

@@ -100,7 +100,7 @@ const INTEGRATION = [
   'project/features/object-calls.client',
 
   // The way from a clone or the package to a running app.
-  'project/cli/{doctor.client,start.faults,wrangler-deploy.client,wrangler-dev.client}',
+  'project/cli/{doctor.client,start/start.faults,wrangler-deploy.client,wrangler-dev.client}',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 
@@ -109,7 +109,7 @@ const INTEGRATION = [
   'core/{access,admission}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'project/cli/serve-bodies.build',
+  'project/cli/serve/serve-bodies.build',
   'server/{hostile-callers,login,login-*,secrets}.client',
   'server/room-{attachments,log,successor}.client',
   'server/{erase-user,webhook}.client',

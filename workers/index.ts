@@ -4,8 +4,8 @@
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'
 import * as objectFeatures from '../durable-objects/features.ts'
-import { createEdge } from './core/edge.ts'
-import { withCore } from './core/index.ts'
+import { createEdge } from './core/routing/edge.ts'
+import { withCore } from './core/routing/core-feature.ts'
 import * as features from './features.ts'
 
 export { AgreementLog } from '../durable-objects/agreement/index.ts'

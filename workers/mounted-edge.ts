@@ -6,10 +6,10 @@ import {
   DASHBOARD_HEADERS,
   storedName,
 } from '../protocol/core/edge/dashboard-assets.ts'
-import { createEdge } from './core/edge.ts'
+import { createEdge } from './core/routing/edge.ts'
 import type { Authorize, EdgeFeature } from './core/feature.ts'
-import { withCore } from './core/index.ts'
-import { exportedFeatures, exportLine } from './core/middleware/enabled.ts'
+import { withCore } from './core/routing/core-feature.ts'
+import { exportedFeatures, exportLine } from './core/enabled.ts'
 import { OPTIONAL_FEATURES } from './core/optional-features.ts'
 
 export interface EdgeOptions {

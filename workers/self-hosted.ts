@@ -2,9 +2,9 @@
 // the edge relies on: it tells the Worker who is calling, and whether the call used HTTPS.
 //
 // Rate limits, budgets and the audit log read the client's address from CF-Connecting-IP.
-// Cloudflare overwrites that header, and so does cli/front-server.ts, with the address of the TCP
-// connection. Forwarding headers count only if that connection comes from a proxy that the operator
-// has declared.
+// Cloudflare overwrites that header, and so does cli/serve/front-server.ts, with the address of the
+// TCP connection. Forwarding headers count only if that connection comes from a proxy that the
+// operator has declared.
 //
 // It also drops the connections of refused WebSockets, which workerd would keep open.
 

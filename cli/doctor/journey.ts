@@ -20,7 +20,7 @@ import { type MailStatus, openMail } from '../../client/mail/index.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { duration, milliseconds } from '../../protocol/core/base/format.ts'
 import { findAdminToken, isLocal, tokenOption } from '../admin-api.ts'
-import { CommandError, showProgress } from '../command-error.ts'
+import { CommandError, showProgress } from '../terminal.ts'
 
 /**
  * An object can hibernate after ten idle seconds (December 2026,

@@ -6,7 +6,7 @@ import { type MappingStatus, nodeStatus } from '../../client/node/index.ts'
 import { type AlwaysOnPeer, type PeerOptions, startPeer } from '../../client/node/peer/index.ts'
 import { MB } from '../../client/node/peer/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { CommandError, helpHint, say } from '../command-error.ts'
+import { CommandError, helpHint, say } from '../terminal.ts'
 import { stopSignal } from '../stop-signal.ts'
 
 type NumberFlag = 'upload-kbps' | 'download-kbps' | 'disk-mb' | 'port'

@@ -72,7 +72,7 @@ export interface Note {
  * reports of their other ends, until this member reports again.
  *
  * Without links, a note always fits: there are few lost peers, and the counts have a fixed set of
- * names. test/monitoring/attachment-size.test.ts checks the largest one.
+ * names. test/monitoring/reports/attachment-size.test.ts checks the largest one.
  */
 export function encodeNote(note: Note): string {
   const text = JSON.stringify(note)

@@ -1,7 +1,7 @@
 // Generates the configuration with which workerd.ts runs a bundled Worker on this machine.
 
 import { networkInterfaces } from 'node:os'
-import type { Modules, WorkerConfig } from '../../cli/miniflare.ts'
+import type { Modules, WorkerConfig } from '../../cli/local-edge/miniflare.ts'
 
 /** What to run, and where it listens and stores its data. */
 export interface WorkerSetup {

@@ -4,7 +4,7 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type ProcessOptions, spawnWorkerd, type Workerd } from '../../cli/workerd.ts'
+import { type ProcessOptions, spawnWorkerd, type Workerd } from '../../cli/serve/workerd.ts'
 import { listSockets, type WorkerSetup, workerdConfig } from './workerd-config.ts'
 
 export interface WorkerOptions extends WorkerSetup, ProcessOptions {}

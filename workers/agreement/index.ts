@@ -14,11 +14,11 @@ import {
 } from '../../protocol/agreement/settings.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { keyedHash } from '../core/admission-context.ts'
+import { keyedHash } from '../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { getAddressOrPrefix } from '../core/middleware/client-address.ts'
+import { getAddressOrPrefix } from '../core/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
-import { socketRequest, socketRoute } from '../core/routes/socket.ts'
+import { socketRequest, socketRoute } from '../core/sockets.ts'
 import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {

@@ -25,7 +25,7 @@ import {
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { getRequestRegion } from '../core/region.ts'
+import { getRequestRegion } from '../core/routing/region.ts'
 import { forgetClosestPeers, queryClosest } from './closest-cache.ts'
 
 interface ShardStub {

@@ -16,10 +16,10 @@ import {
   refusal,
   type ShardRequest,
 } from '../../protocol/dht/types.ts'
-import { admissionContext } from '../core/admission-context.ts'
+import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { hashAddress } from '../core/middleware/client-address.ts'
-import { getRequestRegion } from '../core/region.ts'
+import { hashAddress } from '../core/client-address.ts'
+import { getRequestRegion } from '../core/routing/region.ts'
 import { queryShard } from './shard-client.ts'
 import { cacheIfValue, readCachedValue } from './value-cache.ts'
 

@@ -8,7 +8,7 @@ import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import type { Share } from '../../protocol/documents/shares.ts'
-import { hash } from '../core/admission-context.ts'
+import { hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Env, Namespace, RoomStub } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 

@@ -10,9 +10,9 @@ import {
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { addressTag } from '../core/middleware/client-address.ts'
+import { addressTag } from '../core/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
-import { proofOfWorkAudience } from '../core/routes/passes.ts'
+import { proofOfWorkAudience } from '../core/bootstrap/passes.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
 import {

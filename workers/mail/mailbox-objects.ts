@@ -27,7 +27,7 @@ import type {
 } from '../../protocol/mail/mailbox/owner-store.ts'
 import type { BatchOutcome, Page, PutContext } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
-import { hash } from '../core/admission-context.ts'
+import { hash } from '../core/edge-keys.ts'
 import type { EdgeContext, Env, LeaseStub, Namespace } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 

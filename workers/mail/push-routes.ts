@@ -9,7 +9,7 @@ import { pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 import { mailboxQuery, OWNER } from './access.ts'
 import { findDeviceMailbox, refuseUnknownDevice } from './mailbox-objects.ts'
 

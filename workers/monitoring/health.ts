@@ -6,7 +6,7 @@ import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/put-request.ts'
 import { HEALTH_STATUSES } from '../../protocol/monitoring/health.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { checkBudgetCached } from '../core/routes/health.ts'
+import { checkBudgetCached } from '../core/routing/health.ts'
 import * as s from '../core/schema.ts'
 import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 

@@ -25,8 +25,8 @@ import type { Env, Exchange } from '../core/feature.ts'
 import { getUnreportedCounts, takeUnreportedCounts } from '../core/metrics/counters.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { wasRefused } from '../core/refusal.ts'
-import { getCfProperties, getRequestRegion } from '../core/region.ts'
-import { getFailedRoute } from '../core/routes/metrics.ts'
+import { getCfProperties, getRequestRegion } from '../core/routing/region.ts'
+import { getFailedRoute } from '../core/routing/metrics.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so

@@ -11,9 +11,9 @@ import {
   isViewOpen,
   recordAdminRequest,
   refuseUnlessAdmin,
-} from '../core/admin-token.ts'
+} from '../core/access/admin-token.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { ADMIN_ERRORS } from '../core/openapi.ts'
+import { ADMIN_ERRORS } from '../core/routing/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'

@@ -15,9 +15,9 @@ import {
 import { HOP_USERS_MAX } from '../../protocol/private/limits.ts'
 import { paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { getAddressOrPrefix } from '../core/middleware/client-address.ts'
+import { getAddressOrPrefix } from '../core/client-address.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 
 /** A hop publishes its current key, and the next one shortly before it changes keys. */
 const RECORDS_MAX = 2

@@ -20,12 +20,12 @@ import {
   PUT_HEADER_BYTES,
 } from '../../protocol/private/frames.ts'
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
-import { hash } from '../core/admission-context.ts'
+import { hash } from '../core/edge-keys.ts'
 import { getPayer, pay } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 import type { MailboxStub } from '../mail/index.ts'
 import { getDirectory, HOP_ENTRY_COST } from './directory-routes.ts'
 

@@ -5,7 +5,7 @@ import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/s
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 import { eraseDocumentAttachment } from '../documents/index.ts'
 
 const query = { network: s.networkName }

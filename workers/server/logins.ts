@@ -11,7 +11,7 @@
 import { hasEnded } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 import { eraseUser, getDirectoryShard, revokeAccess } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })

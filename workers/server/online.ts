@@ -5,7 +5,7 @@ import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, Route } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 
 const OnlineBody = s.object({ room: s.roomName })
 const OnlineUser = s.object({

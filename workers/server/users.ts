@@ -7,7 +7,7 @@ import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { KEYS_LENGTH } from '../../protocol/users/published-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { getBody } from '../core/validation.ts'
+import { getBody } from '../core/routing/validation.ts'
 import { enrolWithoutDevice, isEnrolled, isErased } from '../users/index.ts'
 
 const query = { network: s.networkName }

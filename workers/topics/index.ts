@@ -18,8 +18,8 @@ import {
 } from '../../protocol/topics/address.ts'
 import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/types.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { getRequestRegion } from '../core/region.ts'
-import { socketRequest, socketRoute } from '../core/routes/socket.ts'
+import { getRequestRegion } from '../core/routing/region.ts'
+import { socketRequest, socketRoute } from '../core/sockets.ts'
 import * as s from '../core/schema.ts'
 import { topicListRoute } from './list.ts'
 

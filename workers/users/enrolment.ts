@@ -20,7 +20,7 @@ import {
   type UserEntry,
 } from '../../protocol/users/directory.ts'
 import { isRevoked } from '../../protocol/users/token-rules.ts'
-import { hash } from '../core/admission-context.ts'
+import { hash } from '../core/edge-keys.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'

@@ -11,7 +11,7 @@ import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/u
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { makeVoucher } from '../core/routes/passes.ts'
+import { makeVoucher } from '../core/bootstrap/passes.ts'
 import { callerId } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
 import { getDirectoryShard } from './directory.ts'

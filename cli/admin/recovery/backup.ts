@@ -9,7 +9,7 @@ import type { StoredObject } from '../../../protocol/admin/recovery/catalog.ts'
 import { isEmptyPage, type Page, type PageContent } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
-import { CommandError, say, showProgress } from '../../command-error.ts'
+import { CommandError, say, showProgress } from '../../terminal.ts'
 
 const USAGE = 'backup https://my-app.example/edge backup.gz'
 

@@ -18,7 +18,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import { AdminApi, downloadWithRetries, tokenOption, withRetries } from '../../admin-api.ts'
-import { CommandError, say, showProgress } from '../../command-error.ts'
+import { CommandError, say, showProgress } from '../../terminal.ts'
 import {
   type FilePage,
   inParallel,

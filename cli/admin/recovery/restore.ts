@@ -5,7 +5,7 @@ import { storeName } from '../../../protocol/admin/recovery/catalog.ts'
 import type { PageOutcome } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
-import { CommandError, say, showProgress } from '../../command-error.ts'
+import { CommandError, say, showProgress } from '../../terminal.ts'
 import {
   type FilePage,
   inParallel,

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { CORE } from '../../../durable-objects/core/service-object.ts'
 import * as objectFeatures from '../../../durable-objects/features.ts'
 import { BACKED_UP_STORES } from '../../../protocol/admin/recovery/catalog.ts'
-import { withCore } from '../../../workers/core/index.ts'
+import { withCore } from '../../../workers/core/routing/core-feature.ts'
 import * as features from '../../../workers/features.ts'
 
 const LEFT_OUT = {

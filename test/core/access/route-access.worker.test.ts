@@ -14,8 +14,8 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
-import { checkAccess } from '../../../workers/core/access/route-access.ts'
-import { isAdminToken } from '../../../workers/core/admin-token.ts'
+import { checkAccess } from '../../../workers/core/routing/route-access.ts'
+import { isAdminToken } from '../../../workers/core/access/admin-token.ts'
 import type {
   AccessRule,
   EdgeContext,
@@ -23,8 +23,8 @@ import type {
   Env,
   Route,
 } from '../../../workers/core/feature.ts'
-import { leaseRoute } from '../../../workers/core/routes/socket.ts'
-import { settings } from '../../../workers/core/settings/settings.ts'
+import { leaseRoute } from '../../../workers/core/sockets.ts'
+import { settings } from '../../../workers/core/settings.ts'
 import { allowLimitOverrides } from '../../support/limit-overrides.ts'
 import { hash, passFor, TEST_SECRET } from '../../support/passes.ts'
 

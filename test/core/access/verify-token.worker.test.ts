@@ -7,7 +7,7 @@ import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Denial, verifyToken } from '../../../workers/core/access/authorization.ts'
 import { Unavailable } from '../../../workers/core/refusal.ts'
-import { settings } from '../../../workers/core/settings/settings.ts'
+import { settings } from '../../../workers/core/settings.ts'
 import { TEST_SECRET } from '../../support/passes.ts'
 
 const TOKEN_SECRET = 's'.repeat(32)

@@ -9,7 +9,7 @@ import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
-import { getAddressOrPrefix } from '../../../workers/core/middleware/client-address.ts'
+import { getAddressOrPrefix } from '../../../workers/core/client-address.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import {

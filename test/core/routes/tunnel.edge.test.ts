@@ -19,7 +19,7 @@ import {
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
+import { Tunnel } from '../../../workers/core/routing/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'

@@ -2,8 +2,8 @@
 // settings enable them.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { withCore } from '../../../workers/core/index.ts'
-import { exportedFeatures } from '../../../workers/core/middleware/enabled.ts'
+import { withCore } from '../../../workers/core/routing/core-feature.ts'
+import { exportedFeatures } from '../../../workers/core/enabled.ts'
 import { OPTIONAL_FEATURES } from '../../../workers/core/optional-features.ts'
 import * as features from '../../../workers/features.ts'
 import { askWith } from '../signaling-room/rooms.edge.ts'

@@ -7,7 +7,7 @@ import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import {
   type RawCoreSettings,
   settings as readSettings,
-} from '../../../workers/core/settings/settings.ts'
+} from '../../../workers/core/settings.ts'
 import edge from '../../../workers/index.ts'
 
 interface TestEnv {

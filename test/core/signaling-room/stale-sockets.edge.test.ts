@@ -7,7 +7,7 @@ import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { Sockets } from '../../../durable-objects/core/sockets.ts'
 import { RECORD_VERSION } from '../../../protocol/core/room/server/member.ts'
-import { createEdge } from '../../../workers/core/edge.ts'
+import { createEdge } from '../../../workers/core/routing/edge.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'
 import { deployedWith, roomObject } from './rooms.edge.ts'
 

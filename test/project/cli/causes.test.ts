@@ -1,7 +1,7 @@
 // Tests that `waypost doctor` and `waypost peer` name the real cause of a failure.
 
 import { expect, it } from 'vitest'
-import { CommandError } from '../../../cli/command-error.ts'
+import { CommandError } from '../../../cli/terminal.ts'
 import { explainFailure } from '../../../cli/doctor/journey.ts'
 import { explainStartError } from '../../../cli/node/index.ts'
 import { testTurn } from '../../../cli/turn.ts'

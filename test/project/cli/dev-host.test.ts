@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { dev } from '../../../cli/dev.ts'
+import { dev } from '../../../cli/dev/dev.ts'
 import { Project } from '../../../cli/project.ts'
 
 it('refuses `--host` without a page for Vite, before it has written anything', async () => {

@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { CommandError } from '../../../cli/command-error.ts'
+import { CommandError } from '../../../cli/terminal.ts'
 import { DEV_VARS, ensureDevVars } from '../../../cli/dev-vars.ts'
 import { refuseIfAuthIsOnlyLocal } from '../../../cli/open-edge.ts'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'

@@ -2,7 +2,7 @@
 
 import { createHmac } from 'node:crypto'
 import { expect, it, onTestFinished } from 'vitest'
-import { setUpTurn, type TurnSetup } from '../../../cli/turn-setup.ts'
+import { setUpTurn, type TurnSetup } from '../../../cli/deploy/turn-setup.ts'
 import { needs } from '../../support/requirements.ts'
 import { TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
 import { CloudflareApi, TURN_KEY } from './cloudflare-api.ts'

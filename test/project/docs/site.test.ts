@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished } from 'vitest'
 import { Project } from '../../../cli/project.ts'
-import { hashedFolders, prepareSite } from '../../../cli/site.ts'
+import { hashedFolders, prepareSite } from '../../../cli/worker/site.ts'
 
 /** Returns the prepared files in the site's top folder. */
 function prepared(files: Readonly<Record<string, string>>): Record<string, string> {

@@ -1,7 +1,7 @@
 // Tests how an application's wrangler configuration is merged with that of the edge.
 
 import { expect, it } from 'vitest'
-import { mergeFlags, withLazyBackend } from '../../../cli/worker-config.ts'
+import { mergeFlags, withLazyBackend } from '../../../cli/worker/worker-config.ts'
 
 it('lets an application choose to fetch from the origin behind its own route', () => {
   const ours = ['no_web_socket_compression', 'global_fetch_strictly_public']

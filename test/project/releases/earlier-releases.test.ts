@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { addEarlierReleases, RELEASE_KEPT_MS, RELEASES_MAX } from '../../../cli/site.ts'
+import { addEarlierReleases, RELEASE_KEPT_MS, RELEASES_MAX } from '../../../cli/worker/site.ts'
 
 /** Returns a function that deploys a numbered release, and lists the releases in its site. */
 function deployer(extension = 'js') {

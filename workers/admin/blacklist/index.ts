@@ -19,13 +19,13 @@ import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/nam
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { compatUserPeer } from '../../core/access/route-access.ts'
-import { addAuditDetails } from '../../core/admin-token.ts'
+import { compatUserPeer } from '../../core/routing/route-access.ts'
+import { addAuditDetails } from '../../core/access/admin-token.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
 import { isUpgrade, type RequestRefusal, refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
-import { getBody } from '../../core/validation.ts'
+import { getBody } from '../../core/routing/validation.ts'
 
 // ---- enforcement --------------------------------------------------------------------------------
 

@@ -23,18 +23,18 @@ import {
 } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
 import { readBearer } from '../../core/access/credentials.ts'
-import { isAdminToken } from '../../core/admin-token.ts'
-import { findPassHolder } from '../../core/authentication.ts'
+import { isAdminToken } from '../../core/access/admin-token.ts'
+import { findPassHolder } from '../../core/bootstrap/authentication.ts'
 import type { EdgeContext, EdgeFeature, Env, Exchange } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
-import { addressToLimit, splitSubnet } from '../../core/middleware/client-address.ts'
+import { addressToLimit, splitSubnet } from '../../core/client-address.ts'
 import {
   getRefusedUpgradeCode,
   Misconfigured,
   type RequestRefusal,
   refuse,
 } from '../../core/refusal.ts'
-import { getCfProperties } from '../../core/region.ts'
+import { getCfProperties } from '../../core/routing/region.ts'
 import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
 
 export const protection: EdgeFeature = {

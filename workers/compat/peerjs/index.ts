@@ -12,14 +12,14 @@ import {
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { hashText } from '../../core/admission-context.ts'
+import { hashText } from '../../core/edge-keys.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import {
   COMPAT_CLASSES,
   forwardCompatSocket,
   SOCKET_ROUTE_DEFAULTS,
-} from '../../core/routes/socket.ts'
+} from '../../core/sockets.ts'
 import * as s from '../../core/schema.ts'
 
 export const peerjs: EdgeFeature = {

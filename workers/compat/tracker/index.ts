@@ -8,7 +8,7 @@ import {
   COMPAT_QUERY,
   forwardCompatSocket,
   SOCKET_ROUTE_DEFAULTS,
-} from '../../core/routes/socket.ts'
+} from '../../core/sockets.ts'
 
 interface Bindings extends Env {
   readonly TRACKER_SHARDS?: string | number

@@ -6,7 +6,7 @@ import {
   COMPAT_QUERY,
   forwardCompatSocket,
   SOCKET_ROUTE_DEFAULTS,
-} from '../../core/routes/socket.ts'
+} from '../../core/sockets.ts'
 
 export const yWebrtc: EdgeFeature = {
   name: 'y-webrtc',

@@ -6,7 +6,7 @@ import {
   COMPAT_QUERY,
   forwardCompatSocket,
   SOCKET_ROUTE_DEFAULTS,
-} from '../../core/routes/socket.ts'
+} from '../../core/sockets.ts'
 import * as s from '../../core/schema.ts'
 
 export const yWebsocket: EdgeFeature = {

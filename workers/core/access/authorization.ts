@@ -1,8 +1,8 @@
 // Authorization on a closed edge. The application decides what a peer may do through a signed
 // token, the `authorize` hook, or both. The decision about a socket is recorded in a lease.
 //
-// route-access.ts calls `issueLease` once it has checked the peer's pass. `decideAccess` makes the
-// decision itself, and also serves third-party clients.
+// ../routing/route-access.ts calls `issueLease` once it has checked the peer's pass. `decideAccess`
+// makes the decision itself, and also serves third-party clients.
 
 import {
   type CompactJWSHeaderParameters,
@@ -35,7 +35,7 @@ import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { AuthorizeRequest, EdgeContext } from '../feature.ts'
 import { logFailure } from '../metrics/log.ts'
 import { type RequestRefusal, Unavailable } from '../refusal.ts'
-import type { Settings } from '../settings/settings.ts'
+import type { Settings } from '../settings.ts'
 import { getLocalAccess } from './credentials.ts'
 
 /** The result of an access check that did not grant access. */

@@ -8,7 +8,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import type { RequestRefusal } from '../refusal.ts'
-import { settings } from '../settings/settings.ts'
+import { settings } from '../settings.ts'
 import { accessMode } from './authorization.ts'
 import { BEARER, getLocalAccess, readBearer } from './credentials.ts'
 

@@ -17,7 +17,7 @@ import {
   TRACED_PER_SECOND,
   type TraceContext,
 } from '../../../protocol/core/edge/trace.ts'
-import type { Settings } from '../settings/settings.ts'
+import type { Settings } from '../settings.ts'
 import { counters, type EXPORT_OUTCOMES, ensureIsolateStarted } from './counters.ts'
 
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>

@@ -2,10 +2,10 @@
 // product, and its exports are an `EdgeCode` (workerd.ts). Features add to `routes` and `objects`.
 
 import { SignalingRoom } from '../../../../durable-objects/core/signaling-room.ts'
-import { bootstrapRoute } from '../../../../workers/core/routes/bootstrap.ts'
-import { roomRoutes } from '../../../../workers/core/routes/rooms.ts'
-import { settings } from '../../../../workers/core/settings/settings.ts'
-import { checkRoute } from '../../../../workers/core/validation.ts'
+import { bootstrapRoute } from '../../../../workers/core/bootstrap/bootstrap.ts'
+import { roomRoutes } from '../../../../workers/core/rooms/rooms.ts'
+import { settings } from '../../../../workers/core/settings.ts'
+import { checkRoute } from '../../../../workers/core/routing/validation.ts'
 import { bareWorker } from '../bare-worker.ts'
 
 export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }

@@ -1,0 +1,104 @@
+// The built edge that ships with the package: where its files are, how its configuration is
+// adapted, and how `npx waypost dev` runs it.
+
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type HostOptions, type RunningWorker, startMiniflare } from './miniflare.ts'
+import { WAYPOST_FOLDER } from '../tools.ts'
+
+export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
+/** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
+export const BACKEND_MODULE = 'backend-client.js'
+/** With this compatibility flag, the runtime compiles a module only when it is imported. */
+export const LAZY_MODULES_FLAG = 'new_module_registry'
+/** Static assets that contain only the dashboard. */
+export const BUILT_ASSETS = join(WAYPOST_FOLDER, 'dist', 'assets')
+
+export interface EdgeConfig extends ClassConfig {
+  readonly compatibility_date: string
+  readonly compatibility_flags: readonly string[]
+  readonly observability: object
+  /** The classes of each optional feature. */
+  readonly optional: Readonly<Record<string, readonly string[]>>
+  readonly vars: Readonly<Record<string, string | number>>
+}
+
+/** The configuration of an edge with every feature. */
+export const edgeConfig = (): EdgeConfig =>
+  JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
+
+export interface LocalEdgeOptions extends HostOptions {
+  /** The Worker's name, under which its objects are stored. */
+  readonly name: string
+  readonly port: number
+  readonly stateFolder: string
+  /** Settings and secrets that override the defaults. */
+  readonly vars: Readonly<Record<string, string | number>>
+}
+
+export function startPackagedEdge({
+  name,
+  vars,
+  ...options
+}: LocalEdgeOptions): Promise<RunningWorker> {
+  const read = (file: string) => readFileSync(join(BUILT_EDGE, file), 'utf8')
+  const scripts = readdirSync(BUILT_EDGE).filter((file) => file.endsWith('.js'))
+  const modules = Object.fromEntries(scripts.map((file) => [file, read(file)]))
+
+  const defaults = edgeConfig()
+  return startMiniflare({
+    ...options,
+    config: { ...defaults, name, vars: { ...defaults.vars, ...vars } },
+    assetsFolder: BUILT_ASSETS,
+    modules,
+  })
+}
+
+// ---- leaving out the classes of disabled features -----------------------------------------------
+
+interface ClassConfig {
+  readonly durable_objects: {
+    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
+  }
+  readonly exports: Readonly<Record<string, unknown>>
+}
+
+/** `optional` has the classes of each optional feature. Several features may share a class. */
+export function listDisabledClasses(
+  optional: Readonly<Record<string, readonly string[]>>,
+  enabledFeatures: readonly string[],
+): string[] {
+  const needed = enabledFeatures.flatMap((feature) => optional[feature] ?? [])
+  const all = new Set(Object.values(optional).flat())
+
+  return [...all].filter((name) => !needed.includes(name))
+}
+
+export function withoutClasses<Config extends ClassConfig>(
+  config: Config,
+  names: readonly string[],
+): Config {
+  const { durable_objects: objects, exports } = config
+  const bindings = objects.bindings.filter(({ class_name: name }) => !names.includes(name))
+  return {
+    ...config,
+    durable_objects: { ...objects, bindings },
+    exports: Object.fromEntries(Object.entries(exports).filter(([name]) => !names.includes(name))),
+  }
+}
+
+// ---- copies of Yjs ------------------------------------------------------------------------------
+
+// Yjs marks the global object, and logs an error if a second copy of it is evaluated, because types
+// from two copies do not mix. The edge's copy exchanges only bytes with the application's, and each
+// simulated isolate has its own, so for those the message would be a false alarm.
+
+const SHARED_MARK = '"__ $YJS$ __"'
+
+/**
+ * Makes the copy of Yjs in a bundle use a mark that no other copy sees. It has the same length, so
+ * the bundle's source map stays valid.
+ */
+export function withPrivateYjs(bundle: string): string {
+  return bundle.replaceAll(SHARED_MARK, 'Symbol()'.padEnd(SHARED_MARK.length))
+}

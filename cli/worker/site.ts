@@ -1,0 +1,379 @@
+// Prepares a built site for Cloudflare: a copy of its folder with cache rules, preload links, and a
+// service worker, so that its start page also opens offline.
+//
+// A hashed file has a hash of its content in its name, so it never changes. Files are named by
+// their URL paths, such as `/index.html`.
+
+import { createHash } from 'node:crypto'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { join, posix } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
+
+const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
+/** Cloudflare allows 100 rules in `_headers`. We leave half of them to the application. */
+const RULES_MAX = 50
+/** A page's preload links share one line, which Cloudflare limits to 2,000 characters. */
+const PRELOADS_PER_PAGE_MAX = 10
+/**
+ * Larger files are not precached for offline use, because every visitor would have to download
+ * them.
+ */
+const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
+/** Code has a higher limit, because the page may not start without it. */
+const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
+
+/** Copies the site from `source` to `target` and adds the generated files there. */
+export function prepareSite(source: string, target: string): void {
+  rmSync(target, { recursive: true, force: true })
+
+  const files = listFiles(source)
+  for (const file of files) {
+    cpSync(join(source, file), join(target, file), { dereference: true })
+  }
+
+  writeHeaders(target, files)
+
+  if (files.includes('/index.html') && !files.includes('/sw.js')) {
+    writeServiceWorker(target, files)
+  }
+}
+
+function readIfExists(site: string, file: string): string {
+  const path = join(site, file)
+  return existsSync(path) ? readFileSync(path, 'utf8') : ''
+}
+
+/** Writes Cloudflare's `_headers` file: a year of caching for hashed files, and preload links. */
+function writeHeaders(site: string, files: readonly string[]): void {
+  // Not every page can have a rule, so those with the shortest paths come first.
+  const pages = files
+    .filter((file) => file.endsWith('.html'))
+    .sort((one, other) => one.length - other.length)
+    .slice(0, RULES_MAX)
+
+  const preloads = new Map<string, Preload[]>()
+  for (const page of pages) {
+    preloads.set(pagePath(page), findPreloads(readIfExists(site, page), page, files))
+  }
+
+  const appRules = readIfExists(site, '/_headers')
+  writeFileSync(join(site, '_headers'), headersFile(appRules, hashedFolders(files), preloads))
+}
+
+/** Writes sw.js with a version that changes whenever one of its cached files does. */
+function writeServiceWorker(site: string, files: readonly string[]): void {
+  const hashed = hashedFiles(files)
+
+  // To start offline, the index page also needs those of its scripts and styles that have no hash.
+  const indexPreloads = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
+  const indexAssets = indexPreloads.map(({ file }) => file)
+  const unhashedAssets = indexAssets.filter((file) => !hashed.includes(file))
+
+  // The name of a hashed file already stands for its content.
+  const contents = ['/index.html', ...unhashedAssets].map((file) => readIfExists(site, file))
+  const hash = createHash('sha256').update(contents.join()).update(hashed.join())
+  const version = hash.digest('hex').slice(0, 16)
+
+  const urlsToPrecache = (list: readonly string[]) =>
+    list.filter((file) => shouldPrecache(site, file)).map(encodeURI)
+  const hashedUrls = urlsToPrecache(hashed)
+  const unhashedUrls = ['/', ...urlsToPrecache(unhashedAssets)]
+
+  writeFileSync(join(site, 'sw.js'), serviceWorkerSource(version, hashedUrls, unhashedUrls))
+}
+
+function shouldPrecache(site: string, file: string): boolean {
+  if (/\.(map|html)$/.test(file)) {
+    return false
+  }
+
+  const isCode = /\.(m?js|wasm)$/.test(file)
+  const bytesMax = isCode ? OFFLINE_CODE_BYTES_MAX : OFFLINE_FILE_BYTES_MAX
+  return statSync(join(site, file)).size <= bytesMax
+}
+
+/** Returns the path at which a page is served: `/a/index.html` is `/a/`, and `/b.html` is `/b`. */
+const pagePath = (file: string) => file.replace(/(?<=\/)index\.html$|\.html$/, '')
+
+interface Preload {
+  readonly file: string
+  /** The file's entry in the `Link` header. */
+  readonly link: string
+}
+
+/** Returns the site's own stylesheets and scripts that a page references. */
+function findPreloads(html: string, page: string, files: readonly string[]): Preload[] {
+  const withoutComments = html.replace(/<!--[\s\S]*?-->/g, '')
+  const tags = withoutComments.match(/<(?:script|link)\b[^>]*>/gi) ?? []
+
+  return tags
+    .flatMap((tag) => toPreload(tag, page) ?? [])
+    .filter(({ file }) => files.includes(file))
+}
+
+/** Returns undefined unless the tag loads a stylesheet or a script. */
+function toPreload(tag: string, page: string): Preload | undefined {
+  const isStyle = /\brel=["']?stylesheet/i.test(tag)
+  const isModule = /\b(?:type=["']?module|rel=["']?modulepreload)/i.test(tag)
+  const isScript = isModule || /^<script/i.test(tag)
+
+  const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
+  if (address === undefined || !(isStyle || isScript)) {
+    return undefined
+  }
+
+  const file = posix.resolve(posix.dirname(page), address)
+  const parts = [`<${encodeURI(file)}>`, 'rel=preload', isStyle ? 'as=style' : 'as=script']
+
+  // A browser uses a preloaded file only if the preload has the same CORS mode as the tag.
+  if (isModule || /\scrossorigin/i.test(tag)) {
+    parts.push('crossorigin')
+  }
+
+  return { file, link: parts.join('; ') }
+}
+
+/**
+ * Cloudflare concatenates the values of all matching rules, so we do not set a header that the
+ * application already sets.
+ */
+function headersFile(
+  appRules: string,
+  folders: readonly string[],
+  preloads: ReadonlyMap<string, readonly Preload[]>,
+): string {
+  const appSetsHeader = (name: string) => new RegExp(`^\\s*${name}\\s*:`, 'im').test(appRules)
+  const rules: string[] = []
+
+  if (!appSetsHeader('Cache-Control')) {
+    rules.push(...folders.map((folder) => `${encodeURI(folder)}*\n  ${IMMUTABLE}\n`))
+  }
+
+  if (!appSetsHeader('Link')) {
+    for (const [path, pagePreloads] of preloads) {
+      const links = pagePreloads.slice(0, PRELOADS_PER_PAGE_MAX).map(({ link }) => link)
+      if (links.length > 0) {
+        rules.push(`${encodeURI(path)}\n  Link: ${links.join(', ')}\n`)
+      }
+    }
+  }
+
+  // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
+  // last.
+  return `${rules.slice(0, RULES_MAX).join('')}${appRules}`
+}
+
+// ---- hashed files -------------------------------------------------------------------------------
+
+/**
+ * Matches the content hash that bundlers put before a file extension: eight base64url characters,
+ * or at least eight hex digits.
+ */
+const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
+/**
+ * Ordinary names are made of these parts, as in facebook, SemiBold, 20260101, 1200x630 and dark-2x.
+ */
+const NAME_PARTS = {
+  word: '[A-Z]?[a-z]{2,}',
+  acronym: '[A-Z]{2,}(?![a-z])',
+  number: '\\d+x?',
+  separator: '[_-]',
+}
+const ORDINARY_NAME = new RegExp(`^(?:${Object.values(NAME_PARTS).join('|')})+$`)
+/** Files and folders with these names are never published. */
+const PRIVATE_NAME = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
+
+/** Returns the URL paths of all files in the site. */
+function listFiles(source: string, folder = '/'): string[] {
+  return readdirSync(join(source, folder))
+    .filter((name) => !PRIVATE_NAME.test(name))
+    .sort()
+    .flatMap((name) =>
+      statSync(join(source, folder, name)).isDirectory()
+        ? listFiles(source, `${folder}${name}/`)
+        : folder + name,
+    )
+}
+
+/** Returns the files in `hashedFolders`, which can be trusted never to change. */
+function hashedFiles(files: readonly string[]): string[] {
+  const folders = hashedFolders(files)
+  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
+}
+
+/**
+ * Returns the topmost folders below `parent` that hold only files with content hashes. The site's
+ * root never counts, because its rule would cover every URL, even those that are not files.
+ */
+export function hashedFolders(files: readonly string[], parent = '/'): string[] {
+  return listSubfolders(files, parent).flatMap((folder) => {
+    const filesInFolder = files.filter((file) => file.startsWith(folder))
+    return areAllHashed(filesInFolder) ? [folder] : hashedFolders(filesInFolder, folder)
+  })
+}
+
+/** Returns the folders directly in `parent`, as paths that end with a slash. */
+function listSubfolders(files: readonly string[], parent: string): string[] {
+  const subfolders = new Set<string>()
+  for (const file of files) {
+    const slashIndex = file.indexOf('/', parent.length)
+    if (slashIndex !== -1) {
+      subfolders.add(file.slice(0, slashIndex + 1))
+    }
+  }
+
+  return [...subfolders]
+}
+
+/**
+ * A wrong guess would leave an outdated file in browser caches for a year. So every name must seem
+ * to have a hash, and at least half of those must also look random.
+ */
+function areAllHashed(files: readonly string[]): boolean {
+  const hashes = files.flatMap((file) => HASH.exec(posix.basename(file))?.[1] ?? [])
+  const randomCount = hashes.filter(looksRandom).length
+
+  return hashes.length === files.length && 2 * randomCount >= files.length
+}
+
+function looksRandom(hash: string): boolean {
+  return !ORDINARY_NAME.test(hash)
+}
+
+// ---- earlier releases ---------------------------------------------------------------------------
+
+// Keeps the hashed files of recent releases in the site, because a tab that was opened before a
+// deploy still loads code, fonts and images on demand. Their names cannot clash with newer ones.
+
+/** How long a release's files stay published after the next release has replaced it. */
+export const RELEASE_KEPT_MS = 14 * DAY_MS
+/** Cloudflare limits the number of files in a Worker. */
+export const RELEASES_MAX = 20
+
+/**
+ * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for each
+ * release, named after its time. Call `record` once the site has been published.
+ */
+export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
+  const releaseFolder = (timeMs: number) => join(archive, String(timeMs))
+  const newFiles = hashedFiles(listFiles(site))
+
+  // A release's age counts from when the next one replaced it. The newest is being replaced now.
+  const times = listReleaseTimes(archive)
+  const replacedAtMs = (index: number) => times[index + 1] ?? nowMs
+  const retained = times
+    .filter((_, index) => nowMs - replacedAtMs(index) < RELEASE_KEPT_MS)
+    .slice(-RELEASES_MAX)
+
+  for (const time of retained) {
+    cpSync(releaseFolder(time), site, { recursive: true, force: false })
+  }
+
+  function record(): void {
+    const expired = times.filter((time) => !retained.includes(time))
+    for (const time of expired) {
+      rmSync(releaseFolder(time), { recursive: true })
+    }
+
+    // Publishing the same files again must not push older releases out.
+    const last = retained.at(-1)
+    if (last !== undefined && isDeepStrictEqual(listFiles(releaseFolder(last)), newFiles)) {
+      return
+    }
+
+    mkdirSync(releaseFolder(nowMs), { recursive: true })
+    for (const file of newFiles) {
+      cpSync(join(site, file), join(releaseFolder(nowMs), file))
+    }
+  }
+
+  return { record }
+}
+
+function listReleaseTimes(archive: string): number[] {
+  const names = existsSync(archive) ? readdirSync(archive) : []
+
+  return names
+    .filter((name) => /^\d+$/.test(name))
+    .map(Number)
+    .sort((one, other) => one - other)
+}
+
+// ---- the service worker -------------------------------------------------------------------------
+
+/**
+ * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including
+ * the start page, are served from the cache only if the network fails, or if a proxy answers that
+ * the server behind it is down (status 502 or above). A new version waits until all tabs of the old
+ * one are closed, so that those tabs keep their files.
+ */
+function serviceWorkerSource(
+  version: string,
+  hashed: readonly string[],
+  others: readonly string[],
+): string {
+  return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
+const CACHE = 'waypost-site-${version}'
+const HASHED = ${JSON.stringify(hashed)}
+const OTHERS = ${JSON.stringify(others)}
+const BYPASS = /^\\/(api|auth|edge)(\\/|$)/
+
+addEventListener('install', (event) => event.waitUntil(fillCache()))
+addEventListener('activate', (event) => event.waitUntil(deleteOldCaches()))
+
+addEventListener('fetch', (event) => {
+  const { request } = event
+  const { origin, pathname } = new URL(request.url)
+  if (request.method !== 'GET' || origin !== location.origin || BYPASS.test(pathname)) {
+    return
+  }
+
+  if (HASHED.includes(pathname)) {
+    event.respondWith(cacheFirst(request, pathname))
+  } else if (OTHERS.includes(pathname)) {
+    event.respondWith(networkFirst(request, pathname))
+  } else if (request.mode === 'navigate') {
+    event.respondWith(networkFirst(request, '/'))
+  }
+})
+
+async function fillCache() {
+  const cache = await caches.open(CACHE)
+  await cache.addAll([...OTHERS, ...HASHED])
+}
+
+async function deleteOldCaches() {
+  const names = await caches.keys()
+  const oldNames = names.filter((name) => name.startsWith('waypost-site-') && name !== CACHE)
+  await Promise.all(oldNames.map((name) => caches.delete(name)))
+}
+
+async function cacheFirst(request, path) {
+  return (await readCache(path)) ?? fetch(request)
+}
+
+async function networkFirst(request, path) {
+  // The request fails while the device is offline, which is what the cache is for.
+  const response = await fetch(request).catch(() => undefined)
+  if (response !== undefined && response.status < 502) {
+    return response
+  }
+
+  return (await readCache(path)) ?? response ?? Response.error()
+}
+
+function readCache(path) {
+  return caches.match(path, { cacheName: CACHE, ignoreVary: true })
+}
+`
+}

@@ -1,0 +1,76 @@
+// Follows the links from the first page of `npm start` to the HTTP API, the examples and the docs.
+
+import type { Page } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { expectAccessible } from '../../../examples/accessibility.ts'
+import { TestBrowser } from '../../../support/browser.ts'
+import { startCopy } from './start-copy.ts'
+
+/** A first visit waits for an installation and a build. */
+const SLOW = { timeout: 240_000 }
+const PHONE = { width: 390, height: 844 }
+
+let browser: TestBrowser
+
+beforeAll(async () => {
+  browser = await TestBrowser.launch()
+})
+afterEach(() => browser.closePages())
+afterAll(() => browser?.close())
+
+async function openDashboard(...packageFolders: string[]) {
+  const copy = await startCopy({ devVars: 'ICE_SERVERS=[]\n', packageFolders })
+  await expect.poll(copy.output).toContain('Waypost is running')
+
+  const page = await browser.emptyPage()
+  await page.goto(copy.url)
+  return { ...copy, page }
+}
+
+function follow(page: Page, name: string): Promise<void> {
+  return page.getByRole('link', { name, exact: true }).first().click()
+}
+
+it('describes the routes of the HTTP API', async () => {
+  const { page } = await openDashboard()
+  await follow(page, 'HTTP API')
+
+  const route = page.locator('details', { hasText: 'GET /v1/bootstrap' }).first()
+  await route.locator('summary').click()
+  expect(await route.innerText()).toMatch(/200.*application\/json.*: string.*429.*rate-limited/s)
+
+  await expectAccessible(page, 'api')
+  await page.setViewportSize(PHONE)
+  await expectAccessible(page, 'api-phone')
+})
+
+it('runs an example on its own edge, and one with a server until it is stopped', SLOW, async () => {
+  const { page, url, child } = await openDashboard('examples')
+  await follow(page, 'Examples')
+  await page.waitForURL(`${url}/examples/`)
+  await expectAccessible(page, 'gallery')
+  await page.setViewportSize(PHONE)
+  await expectAccessible(page, 'gallery-phone')
+
+  await follow(page, 'editor')
+  await page.locator('.tiptap[contenteditable=true]').fill('Hello', SLOW)
+  await page.getByText('Saved', { exact: true }).waitFor()
+
+  await page.goto(`${url}/examples/workspace/`)
+  await page.getByRole('button', { name: 'Continue as Ada' }).click(SLOW)
+  await page.getByRole('textbox', { name: 'New card' }).waitFor()
+
+  child.kill()
+  await expect.poll(() => fetch(page.url()).catch(() => 'stopped')).toBe('stopped')
+})
+
+it('shows progress while it builds the documentation, and then opens it', SLOW, async () => {
+  const { page, url } = await openDashboard('docs/.vitepress')
+  await follow(page, 'Docs')
+  await page.getByRole('heading', { name: 'Preparing the documentation' }).waitFor()
+  await expectAccessible(page, 'progress')
+
+  await page.getByRole('link', { name: 'Guide', exact: true }).waitFor(SLOW)
+  await page.goto(`${url}/docs/examples/chat.html`)
+  await page.getByRole('heading', { name: 'main.ts' }).waitFor()
+})
