@@ -5,15 +5,15 @@ import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
-} from '../protocol/core/edge/settings/address-list.ts'
+} from '../protocol/core/edge/settings/filter-lists.ts'
 import {
   findSettingProblems,
   type SettingTable,
 } from '../protocol/core/edge/settings/setting-types.ts'
 import type { Env } from '../workers/core/feature.ts'
-import { withCore } from '../workers/core/index.ts'
+import { withCore } from '../workers/core/routing/core-feature.ts'
 import { FEATURES } from '../workers/core/optional-features.ts'
-import { settings, TWO_TURN_SERVICES, turnProblem } from '../workers/core/settings/settings.ts'
+import { settings, TWO_TURN_SERVICES, turnProblem } from '../workers/core/settings.ts'
 import * as features from '../workers/features.ts'
 
 export const SETTINGS: SettingTable = Object.assign(

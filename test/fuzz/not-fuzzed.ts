@@ -71,9 +71,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   "It reads the operator's settings or the application's arguments.": [
     'client/users/recovery-phrase.ts',
     'protocol/core/edge/budget/limits.ts#readScales',
-    'protocol/core/edge/settings/address-list.ts',
-    'protocol/core/edge/settings/filter-lists.ts#parseFilterList',
-    'protocol/core/edge/settings/filter-lists.ts#parseOrigins',
+    'protocol/core/edge/settings/filter-lists.ts',
     'protocol/core/edge/settings/setting-types.ts',
     'protocol/core/identity/peer-id-codec.ts#parsePeerId',
     'protocol/dht/sites.ts#readSites',
@@ -81,7 +79,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
     'client/documents/open-documents.ts',
-    'client/monitoring/traces.ts',
+    'client/monitoring/telemetry.ts',
     'protocol/agreement/crypto/signatures.ts',
     'protocol/core/admission/proof-of-work-solver.ts',
     'protocol/core/base/cbor-encoder.ts',

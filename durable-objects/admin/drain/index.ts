@@ -1,12 +1,11 @@
 // The service that stores whether the deployment is being drained.
 
-import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
-import type { DrainService } from '../../../protocol/admin/drain/service.ts'
+import { DRAIN_NOTICE_MS, type DrainService } from '../../../protocol/admin/drain/service.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
 
 const LEAVE_AT = 'leaveAtMs'
 
-export class DrainSwitch implements DrainService {
+class DrainSwitch implements DrainService {
   readonly #kv: SyncKvStorage
 
   constructor(ctx: DurableObjectState) {

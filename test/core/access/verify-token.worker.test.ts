@@ -5,10 +5,9 @@ import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from 'jose'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { Denial } from '../../../workers/core/access/denial.ts'
-import { verifyToken } from '../../../workers/core/access/token.ts'
-import { Unavailable } from '../../../workers/core/errors.ts'
-import { settings } from '../../../workers/core/settings/settings.ts'
+import { Denial, verifyToken } from '../../../workers/core/access/authorization.ts'
+import { Unavailable } from '../../../workers/core/refusal.ts'
+import { settings } from '../../../workers/core/settings.ts'
 import { TEST_SECRET } from '../../support/passes.ts'
 
 const TOKEN_SECRET = 's'.repeat(32)
