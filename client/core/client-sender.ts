@@ -15,8 +15,8 @@ import { NO_ROOM } from './channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import { type MessageRouter, ROUTER_OPTIONS } from './message-router.ts'
+import type { SenderServices } from './room/client-services.ts'
 import type { RoomRegistry } from './room/room-registry.ts'
-import type { SenderServices } from './room/room-sender.ts'
 import type { PeerStream } from './streams/stream.ts'
 
 const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`

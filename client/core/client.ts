@@ -147,9 +147,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.sender.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
+    let count = this.channels.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
     for (const view of this.rooms.views.values()) {
-      count += view.channels.sender.unsent
+      count += view.channels.unsent
     }
 
     return count
@@ -259,7 +259,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.monitor?.pathChanged(link)
 
     for (const view of this.rooms.views.values()) {
-      view.tracker.linkChanged(link.connectionId)
+      view.linkChanged(link.connectionId)
     }
 
     this.#scheduleStatusEvent()

@@ -10,18 +10,17 @@
 import type { Grant, RevokedUser } from '../../protocol/core/access/grant.ts'
 import { OBJECT_FULL_STATUS, type SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../protocol/core/base/json.ts'
-import type { SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
-import { CompatRates } from './compat-rates.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
-import type { SocketBans } from './socket-bans.ts'
-import type { SocketStore } from './socket-store.ts'
-import type { Tags } from './socket-tags.ts'
-import { type Closure, type SocketSettings, Sockets } from './sockets.ts'
+import type { SocketStore, Tags } from './socket-store.ts'
+import { type Closure, type SocketBans, type SocketSettings, Sockets } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 import { answerClose, sendTo } from './websocket.ts'
 
@@ -55,6 +54,9 @@ export const COMPAT_VERSION = 3
  */
 const ACTIVITY_PRECISION = 0.2
 
+/** Each copy of a frame costs one token for this many bytes. */
+const COPY_BYTES_PER_TOKEN = 4 * KIB
+
 const decoder = new TextDecoder()
 
 export class CompatSockets<Data> {
@@ -62,8 +64,11 @@ export class CompatSockets<Data> {
   readonly #sockets: Sockets<CompatState<Data>>
   readonly #limits: SocketLimits
   readonly #grants: GrantChecks
-  /** The rate limits that all sockets from one IP address share. */
-  readonly #addressRates: CompatRates
+  /** The sockets of one IP address share a bucket in each of these tables. */
+  readonly #floodBuckets: BucketTable
+  readonly #fanOutBuckets: BucketTable
+  /** A socket whose address is unknown has buckets of its own, under a random name. */
+  readonly #randomNames = new WeakMap<WebSocket, string>()
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: CompatOptions<Data>) {
     const { binding, network, limits, store, onLeave } = options
@@ -87,7 +92,8 @@ export class CompatSockets<Data> {
     this.bans = this.#sockets.bans
     this.#limits = limits
     this.#grants = new GrantChecks(ctx, env, binding, this.#sockets.network)
-    this.#addressRates = new CompatRates(limits.socketsMax, (socket) => this.tagsOf(socket).address)
+    this.#floodBuckets = new BucketTable(limits.socketsMax)
+    this.#fanOutBuckets = new BucketTable(limits.socketsMax)
   }
 
   get all(): ReadonlyMap<WebSocket, CompatState<Data>> {
@@ -231,13 +237,35 @@ export class CompatSockets<Data> {
 
   /** A client that exceeds its socket's limits loses the frame. Only a flood gets it closed. */
   #chargeLeniently(socket: WebSocket, length: number, nowMs: number): boolean {
-    const floodRefusal = this.#addressRates.chargeFlood(socket, length, nowMs)
+    const floodRefusal = this.#chargeFlood(socket, length, nowMs)
     if (floodRefusal !== undefined) {
       this.close(socket, floodRefusal)
       return false
     }
 
     return this.#chargeSocketLimits(socket, length, nowMs) === undefined
+  }
+
+  /** Counts an incoming frame, and returns a refusal if it is part of a flood. */
+  #chargeFlood(socket: WebSocket, length: number, nowMs: number): RefusalCode | undefined {
+    if (length > FLOOD.frameLengthMax) {
+      return 'too-large'
+    }
+
+    const cost = 1 + length / KIB
+    const { ok } = this.#floodBuckets.take(this.#bucketName(socket), FLOOD.rate, nowMs, { cost })
+    return ok ? undefined : 'flooding'
+  }
+
+  #bucketName(socket: WebSocket): string {
+    const known = this.tagsOf(socket).address ?? this.#randomNames.get(socket)
+    if (known !== undefined) {
+      return known
+    }
+
+    const randomName = crypto.randomUUID()
+    this.#randomNames.set(socket, randomName)
+    return randomName
   }
 
   #chargeSocketLimits(socket: WebSocket, length: number, nowMs: number): RefusalCode | undefined {
@@ -266,7 +294,8 @@ export class CompatSockets<Data> {
 
   /** Call this before forwarding one frame to many sockets. Returns false if it must be dropped. */
   chargeFanOut(from: WebSocket, copies: number, length: number): boolean {
-    return this.#addressRates.chargeFanOut(from, copies, length)
+    const cost = copies * Math.ceil(length / COPY_BYTES_PER_TOKEN)
+    return this.#fanOutBuckets.take(this.#bucketName(from), COPIES_RATE, Date.now(), { cost }).ok
   }
 
   // ---- closing

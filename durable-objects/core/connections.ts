@@ -2,12 +2,9 @@
 // members here, through the `MemberDirectory` interface, and signaling-room.ts adds, saves and
 // removes them as the machine instructs.
 //
-// A member's *address* is a number that identifies it within the room. It contains the number of
-// the member's *slot*, which is reused after the member has left.
-//
-// Hibernation erases the object's memory, but each socket keeps its fixed *tags* and a small
-// *attachment*. We save the member's record in the attachment, with a text *note* for monitoring.
-// After waking, `sockets` calls `#restore` for a socket when its connection is first needed.
+// Hibernation erases the object's memory, so we save each member's record in its socket's
+// attachment, with a text note for monitoring. After waking, `sockets` calls `#restore` for a
+// socket when its connection is first needed.
 
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -20,6 +17,7 @@ import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
+  addressSlot,
   type Endpoint,
   type Member,
   packMember,
@@ -27,16 +25,16 @@ import {
   unpackMember,
 } from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
+import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets } from './leased-sockets.ts'
 import { logFailure } from './log-failure.ts'
 import { MemberRows } from './member-rows.ts'
-import { MemberOutbox } from './outbox.ts'
-import { ipHashOf, type Tags } from './socket-tags.ts'
+import type { Tags } from './socket-store.ts'
 import type { Closure, SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
+import { sendTo } from './websocket.ts'
 
 /** A member and its socket. */
 export interface Connection {
@@ -158,7 +156,7 @@ export class Connections implements MemberDirectory {
 
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
   getIpHash(member: Member): string {
-    return ipHashOf(this.#tagsOf(member)) ?? ''
+    return this.#tagsOf(member).address ?? ''
   }
 
   loadAbsent(): Member[] {
@@ -287,4 +285,83 @@ export class Connections implements MemberDirectory {
 
 export function encodeAccessFrame({ session }: Endpoint, lease: Lease): Uint8Array {
   return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })
+}
+
+/**
+ * The frames that are on their way to one member: those that wait to be sent as one WebSocket
+ * message, and the number of bytes that the member has not acknowledged yet.
+ */
+export class MemberOutbox {
+  readonly #socket: WebSocket
+  #queue: Uint8Array[] = []
+  #unreadBytes = 0
+
+  constructor(socket: WebSocket) {
+    this.#socket = socket
+  }
+
+  get queuedFrames(): number {
+    return this.#queue.length
+  }
+
+  /** Hibernation resets this, but by then the member has either read the bytes or disconnected. */
+  get unreadBytes(): number {
+    return this.#unreadBytes
+  }
+
+  push(frame: Uint8Array): void {
+    this.#unreadBytes += frame.length
+    this.#queue.push(frame)
+  }
+
+  /** Called when the member reports that it has read this many more bytes. */
+  reduceUnread(bytes: number): void {
+    this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
+  }
+
+  /** Sends the queued frames, and returns the number of WebSocket messages that this took. */
+  flush(cache: PackCache): number {
+    if (this.#queue.length === 0) {
+      return 0
+    }
+
+    // Fast path: most members are sent one frame, which needs no packing and no new queue.
+    if (this.#queue.length === 1) {
+      sendTo(this.#socket, this.#queue.pop() as Uint8Array)
+      return 1
+    }
+
+    const frames = this.#queue
+    this.#queue = []
+
+    const messages = cache.pack(frames)
+    for (const message of messages) {
+      sendTo(this.#socket, message)
+    }
+
+    return messages.length
+  }
+}
+
+/** Most members receive the same broadcast frames, so we remember the last result of packing. */
+export class PackCache {
+  #frames: readonly Uint8Array[] = []
+  #messages: readonly Uint8Array[] = []
+
+  pack(frames: readonly Uint8Array[]): readonly Uint8Array[] {
+    const previous = this.#frames
+    const isSame =
+      frames.length === previous.length && frames.every((frame, i) => frame === previous[i])
+    if (!isSame) {
+      this.#frames = frames
+      this.#messages = packMessages(frames)
+    }
+
+    return this.#messages
+  }
+
+  clear(): void {
+    this.#frames = []
+    this.#messages = []
+  }
 }

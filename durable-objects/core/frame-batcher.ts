@@ -1,23 +1,29 @@
 // Combines the frames for a room's member into one WebSocket message, because sending a message
-// costs about the same whatever its length. For each *event*, such as a join or an incoming
-// message, signaling-room.ts calls `begin`, queues frames with `send` or `broadcast`, and calls
-// `end`. Changes to a member's saved record are batched in the same way.
+// costs about the same whatever its length. For each event, such as a join or an incoming message,
+// signaling-room.ts calls `begin`, queues frames with `send` or `broadcast`, and calls `end`.
+// Changes to a member's saved record are batched in the same way.
 //
 // A quiet room flushes at the end of each event. A busy one flushes from a timer, and so batches
 // several events. `FlushPolicy` chooses between the two.
 //
-// A large room also pauses between broadcasts (`BroadcastPacer`). Frames that are broadcast during
-// a pause are *held*: they are queued for each member, but do not cause a flush.
+// In a large room, sending one message to every member (a *round*) occupies the object for
+// milliseconds, so each round is followed by a pause. Frames that are broadcast during a pause are
+// *held*: they are queued for each member, and go out together in the next round.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/batch.ts'
-import { BroadcastPacer } from './broadcast-pacer.ts'
-import type { Connection, Connections } from './connections.ts'
-import { FlushPolicy } from './flush-policy.ts'
-import { PackCache } from './outbox.ts'
+import { type Connection, type Connections, PackCache } from './connections.ts'
 
 /** Maximum delay of a frame, even if so many events are queued that the timer has not fired. */
 const WAIT_MS_MAX = 100
+
+/** Smaller rooms are not paced. */
+const PACED_MEMBERS_MIN = 64
+/**
+ * The pause after each round, for each member. A message takes about 13 µs, so the rounds use at
+ * most an eighth of the object's time. In a room of 1,000, a frame waits for up to 100 ms.
+ */
+const PAUSE_MS_PER_MEMBER = 0.1
 
 interface BroadcastOptions {
   readonly except?: Connection | undefined
@@ -29,7 +35,6 @@ export class FrameBatcher {
   readonly #connections: Connections
   readonly #onOverflow: (connection: Connection) => void
   readonly #policy = new FlushPolicy()
-  readonly #pacer = new BroadcastPacer(() => this.#sendHeldFrames())
   /** Lets members with the same queued frames share the work of packing them into messages. */
   readonly #packCache = new PackCache()
   /** The connections that the next flush includes. */
@@ -41,6 +46,8 @@ export class FrameBatcher {
   #waitingSinceMs = 0
   #eventAtMs = 0
   #isTimerSet = false
+  #pausedUntilMs = 0
+  #isRoundScheduled = false
 
   /** `onOverflow` is called when a member has so many unread bytes that it must be disconnected. */
   constructor(connections: Connections, onOverflow: (connection: Connection) => void) {
@@ -67,7 +74,7 @@ export class FrameBatcher {
   broadcast(frame: Uint8Array, options: BroadcastOptions = {}): number {
     const { except, isLossy = false } = options
     const connections = this.#connections.bySocket
-    const timing = this.#pacer.scheduleBroadcast(connections.size, this.#eventAtMs)
+    const timing = this.#scheduleBroadcast(connections.size, this.#eventAtMs)
 
     let skipped = 0
     for (const connection of connections.values()) {
@@ -155,7 +162,36 @@ export class FrameBatcher {
     this.#policy.onTimerFired()
   }
 
-  #sendHeldFrames(): void {
+  /**
+   * Assigns a broadcast to a round. With `now`, it is sent as usual. With `later`, it is held until
+   * `#runRound`.
+   */
+  #scheduleBroadcast(members: number, nowMs: number): 'now' | 'later' {
+    if (members < PACED_MEMBERS_MIN) {
+      return 'now'
+    }
+
+    if (this.#isRoundScheduled) {
+      return 'later'
+    }
+
+    const pauseMs = members * PAUSE_MS_PER_MEMBER
+    const remainingMs = this.#pausedUntilMs - nowMs
+    if (remainingMs <= 0) {
+      this.#pausedUntilMs = nowMs + pauseMs
+      return 'now'
+    }
+
+    // The wait never exceeds one pause, even if the room has shrunk or the clock has gone back.
+    this.#isRoundScheduled = true
+    setTimeout(() => this.#runRound(pauseMs), Math.min(remainingMs, pauseMs))
+    return 'later'
+  }
+
+  #runRound(pauseMs: number): void {
+    this.#isRoundScheduled = false
+    this.#pausedUntilMs = Date.now() + pauseMs
+
     for (const connection of this.#connections.bySocket.values()) {
       if (connection.outbox.queuedFrames > 0) {
         this.#includeInNextFlush(connection)
@@ -182,5 +218,89 @@ export class FrameBatcher {
   #flush({ outbox }: Connection): void {
     const messageCount = outbox.flush(this.#packCache)
     this.#policy.onMessagesSent(messageCount)
+  }
+}
+
+// ---- when to flush ------------------------------------------------------------------------------
+
+/**
+ * Events that arrive within this interval of each other suggest that more events are queued. A room
+ * with only a few events per second therefore never delays a frame.
+ */
+const CLOSELY_SPACED_MS = 2
+/** The room counts as quiet after this long without an event. */
+const QUIET_AFTER_MS = 10
+/** Minimum number of messages that a timer must save to be worth its cost. */
+const MESSAGES_SAVED_MIN = 2
+/**
+ * When a timer saves too few messages, we wait for twice as many closely spaced events before
+ * trying the next timer. This is the maximum number of events to wait for.
+ */
+const BACKOFF_EVENTS_MAX = 64
+
+/**
+ * Decides whether frames are sent at the end of each event, or from a 0 ms timer, which fires after
+ * all queued events.
+ *
+ * In a busy room the timer saves many messages, because the frames of several events go out
+ * together. In a quiet room it costs as much as a message and saves nothing. We therefore start
+ * using the timer when events arrive close together, and continue for as long as it pays off.
+ */
+class FlushPolicy {
+  #usesTimer = false
+  /** How many closely spaced events must arrive before we try a timer again. */
+  #backoffEvents = 1
+  /** How many of those events are still missing. */
+  #eventsUntilNextTimer = 1
+  readonly #recipientsOfEvent = new Set<object>()
+  /**
+   * What the current batch would have cost without the timer: a message per event and recipient.
+   */
+  #messagesWithoutTimer = 0
+  #messagesSent = 0
+
+  /** True while flushes should wait for the timer. */
+  get usesTimer(): boolean {
+    return this.#usesTimer
+  }
+
+  /** Enough closely spaced events start the timer, and a pause with nothing to send stops it. */
+  onEvent(sinceLastEventMs: number, hasUnsentFrames: boolean): void {
+    this.#recipientsOfEvent.clear()
+
+    if (this.#usesTimer) {
+      const isQuiet = sinceLastEventMs > QUIET_AFTER_MS && !hasUnsentFrames
+      this.#usesTimer = !isQuiet
+    } else if (sinceLastEventMs <= CLOSELY_SPACED_MS) {
+      this.#eventsUntilNextTimer--
+      this.#usesTimer = this.#eventsUntilNextTimer <= 0
+    }
+  }
+
+  /** Called when something starts to wait for a flush, and nothing else was waiting. */
+  onBatchStarted(): void {
+    this.#messagesWithoutTimer = 0
+    this.#messagesSent = 0
+  }
+
+  onFrameQueued(recipient: object): void {
+    if (!this.#recipientsOfEvent.has(recipient)) {
+      this.#recipientsOfEvent.add(recipient)
+      this.#messagesWithoutTimer++
+    }
+  }
+
+  onMessagesSent(count: number): void {
+    this.#messagesSent += count
+  }
+
+  /** Keeps using the timer if it was worth its cost this time, and backs off if it was not. */
+  onTimerFired(): void {
+    const messagesSaved = this.#messagesWithoutTimer - this.#messagesSent
+    const hasPaidOff = messagesSaved >= MESSAGES_SAVED_MIN
+
+    this.#usesTimer = hasPaidOff
+    this.#backoffEvents = hasPaidOff ? 1 : Math.min(this.#backoffEvents * 2, BACKOFF_EVENTS_MAX)
+    this.#eventsUntilNextTimer = this.#backoffEvents
   }
 }

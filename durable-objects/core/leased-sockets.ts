@@ -1,23 +1,27 @@
 // The sockets of Waypost's own clients, with their leases. `Sockets` finds and closes the sockets.
 //
-// On an edge with access control, each socket has a *lease*, which says what its user may do and
-// until when. We tell the client when to renew, it asks the Worker, and the Worker checks its
-// access again and calls `renew`. There is no alarm: a socket whose lease has ended is closed at
-// the object's next event, before it can send or receive anything.
+// We tell a client when to renew its lease, it asks the Worker, and the Worker checks its access
+// again and calls `renew`. There is no alarm: a socket whose lease has ended is closed at the
+// object's next event, before it can send or receive anything.
 //
-// A lease's *grant* identifies the token behind it, if that token can be revoked. A user's devices
-// share a key, so we cannot tell which of the user's sockets a revocation concerns. All of them are
-// then *in doubt*: their leases end within seconds, unless they are renewed with a valid token.
+// A user's devices share a key, so we cannot tell which of the user's sockets a revocation
+// concerns. All of them are then *in doubt*: their leases end within seconds, unless they are
+// renewed with a valid token.
 
 import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
 import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { RENEW_LEASE_PREFIX } from '../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
-import { type ActiveLease, LeaseStore } from './lease-store.ts'
-import type { Tags } from './socket-tags.ts'
+import { PlatformStore, type Tags } from './socket-store.ts'
 import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 import { answerKeepAlives, sendTo } from './websocket.ts'
+
+export interface ActiveLease extends Lease {
+  readonly untilMs: number
+  /** True if one of the user's tokens has been revoked since this lease began. */
+  readonly isInDoubt?: boolean
+}
 
 export interface LeaseOptions<State> extends Omit<SocketOptions<State>, 'store'> {
   /** The binding of the object's class, through which a revocation reaches it. */
@@ -282,5 +286,56 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   #findSocketsOf(userId: string): WebSocket[] {
     return [...this.all.keys()].filter((socket) => this.leaseOf(socket)?.grant?.userId === userId)
+  }
+}
+
+type StoredPair = [attachment: unknown, lease: ActiveLease | undefined]
+
+/**
+ * Keeps each socket's lease beside the object's own attachment. The lease thus survives hibernation
+ * without a write to storage, and the object never sees it there.
+ */
+class LeaseStore extends PlatformStore {
+  /** An entry of undefined means that the socket is known to have no lease. */
+  readonly #leases = new WeakMap<WebSocket, ActiveLease | undefined>()
+
+  leaseOf(socket: WebSocket): ActiveLease | undefined {
+    if (!this.#leases.has(socket)) {
+      this.#load(socket)
+    }
+
+    return this.#leases.get(socket)
+  }
+
+  /** Sets the lease of a new socket, which is stored together with its first attachment. */
+  setFirstLease(socket: WebSocket, lease: ActiveLease | undefined): void {
+    this.#leases.set(socket, lease)
+  }
+
+  replaceLease(socket: WebSocket, lease: ActiveLease): void {
+    const attachment = this.readAttachment(socket)
+    this.#leases.set(socket, lease)
+    socket.serializeAttachment([attachment, lease] satisfies StoredPair)
+  }
+
+  override readAttachment(socket: WebSocket): unknown {
+    return this.#load(socket)
+  }
+
+  override writeAttachment(socket: WebSocket, attachment: unknown): void {
+    socket.serializeAttachment([attachment, this.leaseOf(socket)] satisfies StoredPair)
+  }
+
+  /** Reads what is stored with the socket, remembers the lease, and returns the attachment. */
+  #load(socket: WebSocket): unknown {
+    // A removed socket has null, and a socket from an earlier deployment may have any format.
+    const stored: unknown = socket.deserializeAttachment()
+    if (!Array.isArray(stored)) {
+      return stored
+    }
+
+    const [attachment, lease] = stored as StoredPair
+    this.#leases.set(socket, lease)
+    return attachment
   }
 }

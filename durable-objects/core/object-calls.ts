@@ -1,17 +1,9 @@
-// Helpers for calls between Durable Objects. `retryOnce` repeats a failed call, `OrderedCalls` also
-// keeps the calls to each object in order, and `Shards` uses it for the objects of one server that
-// divide their work between them.
+// Helpers for calls between Durable Objects. `retryOnce` repeats a failed call, and `OrderedCalls`
+// also keeps the calls to each object in order.
 //
 // Cloudflare documents that a stub (the handle through which an object is called) stays broken
 // after a failure, and that a call must not be repeated if its error has `overloaded` set
 // (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
-
-import {
-  COMPAT_BINDING,
-  compatObjectName,
-  parseCompatObjectName,
-} from '../../protocol/core/edge/compat/object-name.ts'
-import type { ServiceStub } from '../../protocol/core/edge/service-object.ts'
 
 /**
  * Retries a failed call once, because the called object may just have restarted. `call` must create
@@ -56,55 +48,5 @@ export class OrderedCalls<Key, Stub> {
         throw error
       }
     })
-  }
-}
-
-export interface ShardBindings {
-  readonly [COMPAT_BINDING]: { getByName(name: string): ServiceStub }
-}
-
-/**
- * Lets one shard of a `CompatServer` call the others of its network. A shard's object is named
- * after its index.
- */
-export class Shards<Shard extends object> {
-  /** The index of the calling shard. */
-  readonly index: number
-  readonly #self: Shard
-  readonly #others: OrderedCalls<number, Shard>
-
-  constructor(
-    ctx: { readonly id: { readonly name?: string | undefined } },
-    env: ShardBindings,
-    self: Shard,
-  ) {
-    const address = parseCompatObjectName(ctx.id.name ?? '')
-    this.index = Number(address.name)
-
-    this.#others = new OrderedCalls((index) => {
-      const stub = env[COMPAT_BINDING].getByName(compatObjectName({ ...address, name: `${index}` }))
-      return new Proxy({} as Shard, {
-        get:
-          (_, method: string) =>
-          (...args: readonly unknown[]) =>
-            stub.run(method, args),
-      })
-    })
-    this.#self = self
-  }
-
-  /**
-   * Calls another shard of the same network by its index. A call to this shard itself runs
-   * synchronously.
-   */
-  call<Result>(
-    shardIndex: number,
-    use: (shard: Shard) => Promise<Result> | Result,
-  ): Promise<Result> | Result {
-    if (shardIndex === this.index) {
-      return use(this.#self)
-    }
-
-    return this.#others.call(shardIndex, use)
   }
 }

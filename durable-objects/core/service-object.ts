@@ -3,14 +3,45 @@
 // calls to that service. Features list their services in `ObjectFeature.services`, and
 // protocol/core/edge/service-object.ts explains how callers reach them.
 
+import { SECRET_LENGTH_MIN } from '../../protocol/core/admission/keys.ts'
+import type { PassSecretService } from '../../protocol/core/admission/pass-secret.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
-import { GeneratedSecret } from './generated-secret.ts'
 import { StoredBudget } from './stored-budget.ts'
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
+
+const SECRET_KEY = 'secret'
+
+/**
+ * The `pass-secret` service, which generates and stores the secret of an edge without PASS_SECRET.
+ * No route returns the secret, and the routes for backups can neither read nor replace it.
+ */
+class GeneratedSecret implements PassSecretService {
+  readonly #kv: SyncKvStorage
+
+  constructor(ctx: DurableObjectState) {
+    this.#kv = ctx.storage.kv
+  }
+
+  /**
+   * This method is synchronous, so concurrent callers cannot generate two secrets. The platform
+   * holds back the response until the write is durable, so no caller uses a secret that is lost.
+   */
+  read(): string {
+    const stored = this.#kv.get<string>(SECRET_KEY)
+    if (stored !== undefined) {
+      return stored
+    }
+
+    const secret = toBase64url(crypto.getRandomValues(new Uint8Array(SECRET_LENGTH_MIN)))
+    this.#kv.put(SECRET_KEY, secret)
+    return secret
+  }
+}
 
 export const CORE: ObjectFeature = {
   name: 'core',

@@ -1,17 +1,20 @@
-// The Durable Object behind a signaling room. It feeds socket events to the room's state machine
-// (protocol/core/room/server/machine.ts), performs the resulting effects, and shows them to the
-// features that observe the room. Only the members without a socket are kept in storage.
+// The Durable Object behind a signaling room. It feeds socket events to the room's state machine,
+// performs the resulting effects, and shows them to the features that observe the room. Only the
+// members without a socket are kept in storage.
 //
-// A peer is a *member* of the room once for each of its tabs. The machine knows only members, and a
-// *connection* pairs a member with its socket. If the edge has access control, each socket also has
-// a *lease*, which says what its user may do and until when.
+// The machine (protocol/core/room/server/README.md) knows only members. connections.ts pairs each
+// member with its socket.
 
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
   ROOM_SETTINGS,
@@ -27,16 +30,15 @@ import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import type { Endpoint, Member } from '../../protocol/core/room/server/member.ts'
 import { lastActivityMs } from '../../protocol/core/room/server/roster.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
+import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
-import { type Connection, Connections } from './connections.ts'
-import type { Refusal } from './feature.ts'
+import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
+import { EdgeObject } from './edge-object.ts'
+import type { BanTest, ObservedRoom, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
-import { createObservedRoom } from './observed-room.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
-import { reportConduct } from './room-conduct.ts'
-import { RoomObservers } from './room-observers.ts'
-import { RoomRights } from './room-rights.ts'
 import { SocketObject } from './socket-object.ts'
 import type { Closure, SocketSettings } from './sockets.ts'
 import { BAD_REQUEST, BUSY, type Upgrade } from './upgrade.ts'
@@ -55,8 +57,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   #machine: RoomMachine
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
-  readonly #rights: RoomRights
-  readonly #observers = new RoomObservers()
+  /** By the name of their feature. */
+  readonly #observers = new Map<string, RoomObserver>()
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
@@ -64,9 +66,9 @@ export class SignalingRoom extends SocketObject<Settings> {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease, previous) =>
-        this.#rights.applyChange(connection, lease, previous),
+        this.#announceRights(connection, lease, previous),
       // The user's sockets are checked separately. This bans its members that have none right now.
-      onRevoked: (user) => this.#rights.banAbsentDevices(user),
+      onRevoked: (user) => this.#banAbsentDevices(user),
     })
 
     this.sockets = this.#connections.sockets
@@ -76,10 +78,13 @@ export class SignalingRoom extends SocketObject<Settings> {
       this.#dispatch({ kind: 'slowReader', member: connection.member }),
     )
 
-    this.#rights = new RoomRights(this.#connections, this.#batcher, (input) =>
-      this.#dispatch(input),
-    )
-    this.#observers.attachTo(createObservedRoom(ctx, env, this.#connections, this.#rights))
+    const room = this.#createObservedRoom()
+    for (const feature of EdgeObject.features) {
+      const observer = feature.observeRoom?.(room)
+      if (observer !== undefined) {
+        this.#observers.set(feature.name, observer)
+      }
+    }
   }
 
   #createMachine(): RoomMachine {
@@ -114,9 +119,11 @@ export class SignalingRoom extends SocketObject<Settings> {
       return BUSY
     }
 
-    const refusal = this.#observers.checkJoin(join, lease)
-    if (refusal !== undefined) {
-      return refusal
+    for (const observer of this.#observers.values()) {
+      const refusal = observer.checkJoin?.(join, lease)
+      if (refusal !== undefined) {
+        return refusal
+      }
     }
 
     this.#dispatchJoin({ kind: 'join', join, source: this.#getIpAllowance(upgrade) }, upgrade)
@@ -136,7 +143,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   protected override onRefused({ code }: Refusal): void {
-    this.#observers.notify([{ kind: 'refuseJoin', code }], Date.now())
+    this.#notifyObservers([{ kind: 'refuseJoin', code }], Date.now())
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -199,7 +206,7 @@ export class SignalingRoom extends SocketObject<Settings> {
    * in this room.
    */
   callFeature(feature: string, data: unknown): void {
-    this.#observers.deliverObjectMessage(feature, data)
+    this.#observers.get(feature)?.onObjectMessage?.(data)
   }
 
   /** Called by the health route to check that objects of this class are working. */
@@ -238,12 +245,11 @@ export class SignalingRoom extends SocketObject<Settings> {
 
     this.#batcher.end()
 
-    // The features that ban peers judge a member's message by the effects that it has had.
     if (input.kind === 'message' || input.kind === 'text') {
-      reportConduct(this.sockets.bans.guards, input.from.peer, effects)
+      this.#reportConduct(input.from.peer, effects)
     }
 
-    this.#observers.notify(effects, nowMs)
+    this.#notifyObservers(effects, nowMs)
   }
 
   /** A member's connection may be gone by now, and effects for that member are then skipped. */
@@ -334,11 +340,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     if (upgrade.lease !== undefined) {
-      this.#rights.announceJoiner(connection, upgrade.lease)
+      this.#announceJoiner(connection, upgrade.lease)
     }
   }
 
-  /** Renews a member's pass, the short-lived credential that proves its peer id to the edge. */
   async #renewPass(member: Member): Promise<void> {
     // During a deployment, the Worker that admitted this member may have had other settings, such
     // as another PASS_SECRET. We must not vouch for the member under ours, so it gets no new pass.
@@ -359,17 +364,148 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
   }
 
+  // ---- rights and bans --------------------------------------------------------------------------
+  //
+  // A member's rights come from its lease. The members enforce each other's rights themselves,
+  // because the edge cannot read their messages.
+
+  /**
+   * Sends a new member's rights to the existing members, and sends the existing members' rights to
+   * the new member. It runs inside the join's batch of frames, ahead of the announcement and the
+   * roster.
+   */
+  #announceJoiner(joiner: Connection, lease: Lease): void {
+    this.#batcher.broadcast(encodeAccessFrame(joiner.member, lease), { except: joiner })
+
+    for (const member of this.#connections.all()) {
+      const memberLease = this.#connections.leaseOf(member)
+      if (memberLease !== undefined) {
+        this.#batcher.send(joiner, encodeAccessFrame(member, memberLease))
+      }
+    }
+  }
+
+  /** Tells everyone that a renewal has changed a member's rights. This is a batch of its own. */
+  #announceRights(connection: Connection, lease: Lease, previous: Lease): void {
+    this.#batcher.begin(Date.now())
+    this.#batcher.broadcast(encodeAccessFrame(connection.member, lease))
+    this.#batcher.end()
+
+    // The right to send decides a member's rank in the choice of a host. With its old term, a
+    // promoted member would outrank the current host, so we make it reconnect, which keeps its
+    // membership and gives it a new term (protocol/core/room/host-election.ts).
+    const changedRights = lease.denied ^ previous.denied
+    if ((changedRights & DENIED.send) !== 0) {
+      this.sockets.close(connection.socket, 'lease-ended')
+    }
+  }
+
+  /** Bans the matching members, both the connected ones and those that have no socket right now. */
+  #banWhere(isBanned: BanTest, refusal: Refusal): void {
+    const connected: Member[] = [...this.#connections.all()]
+    for (const member of connected) {
+      if (isBanned(member.peer, this.#connections.leaseOf(member))) {
+        this.sockets.bans.closePeer(member.peer, refusal)
+      }
+    }
+
+    this.#banAbsentWhere(isBanned)
+  }
+
+  /**
+   * After a revocation, bans the user's members that have no socket right now. Otherwise a revoked
+   * device could drop its socket to avoid the check, and keep its links and its key.
+   */
+  #banAbsentDevices({ userId, peerIds }: RevokedUser): void {
+    this.#banAbsentWhere((peer, rights) => {
+      const isRevokedPeer = peerIds.includes(peerIdText(peer))
+      return isRevokedPeer || (rights !== undefined && extractUserId(rights.user) === userId)
+    })
+  }
+
+  /**
+   * Bans the matching members that have no socket. Such a member has no lease, so the test is given
+   * the member's last `access` frame, which describes the same user.
+   */
+  #banAbsentWhere(isBanned: BanTest): void {
+    // The machine applies this input only to members without a socket.
+    this.#dispatch({
+      kind: 'banWhere',
+      isBanned: (peer, access) => {
+        const frame = tryDecode(access)
+        return isBanned(peer, frame?.kind === 'access' ? frame : undefined)
+      },
+    })
+  }
+
+  /** The features that ban peers judge a member's message by the effects that it has had. */
+  #reportConduct(peer: Uint8Array, effects: readonly RoomEffect[]): void {
+    const { guards } = this.sockets.bans
+
+    for (const effect of effects) {
+      if (effect.kind === 'drop') {
+        guards.onDropped(peer, effect.reason)
+      }
+
+      if (effect.kind === 'remove' && effect.code === 'flooding') {
+        guards.onDropped(peer, effect.code)
+      }
+    }
+
+    const isActive = effects.some(
+      ({ kind }) => kind === 'send' || kind === 'sendAll' || kind === 'drop',
+    )
+    if (isActive) {
+      guards.onPeerActive(peer)
+    }
+  }
+
   // ---- features ---------------------------------------------------------------------------------
+
+  #createObservedRoom(): ObservedRoom {
+    const { ctx, env, sockets } = this
+    const connections = this.#connections
+
+    return {
+      ctx,
+      env,
+      network: sockets.network,
+      close: (peer, refusal) => sockets.bans.closePeer(peer, refusal),
+      banWhere: (isBanned, refusal) => this.#banWhere(isBanned, refusal),
+      droppedSocketsOnWake: () => sockets.droppedSocketsOnWake,
+
+      get memberCount() {
+        return connections.count
+      },
+      members: () => connections.all(),
+      regionOf: (member) => connections.regionOf(member),
+      payerOf: (member) => connections.payerOf(member),
+      leaseOf: (member) => connections.leaseOf(member),
+      noteOf: (member) => connections.noteOf(member),
+      saveNote: (member, note) => connections.saveNote(member, note),
+    }
+  }
+
+  #notifyObservers(effects: readonly RoomEffect[], nowMs: number): void {
+    for (const observer of this.#observers.values()) {
+      observer.observe(effects, nowMs)
+    }
+  }
 
   /** Counts a frame that was dropped outside the state machine. */
   #countDrop(reason: DropReason, times: number, nowMs: number): void {
     this.#drops.count(reason, times)
-    this.#observers.notify([{ kind: 'drop', reason, times }], nowMs)
+    this.#notifyObservers([{ kind: 'drop', reason, times }], nowMs)
   }
 
   /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
   #deliverToFeature(from: Member, message: Uint8Array, nowMs: number): void {
-    const reason = this.#observers.deliver(from, message, nowMs)
+    const decoded = tryDecodeFeatureMessage(message)
+    const observer = decoded && this.#observers.get(decoded.feature)
+    const reason =
+      decoded && observer?.onMemberMessage
+        ? observer.onMemberMessage(from, decoded.bytes, nowMs)
+        : 'unexpected'
     if (reason === undefined) {
       return
     }
@@ -383,4 +519,9 @@ function parseJoinHeader(headers: Headers): JoinFrame | undefined {
   const bytes = fromBase64url(headers.get(JOIN_HEADER) ?? '')
   const frame = bytes && tryDecode(bytes)
   return frame?.kind === 'join' ? frame : undefined
+}
+
+/** Both a lease and an `access` frame hold the user's id and claims as JSON. */
+function extractUserId(userJson: string): unknown {
+  return parseJsonFields(userJson)?.userId
 }

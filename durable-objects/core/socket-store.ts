@@ -1,7 +1,15 @@
-// Where an object's sockets and their data are kept while it hibernates. A socket's *tags* never
-// change, and identify its client. Its *attachment* is a small value that the object may rewrite.
+// Where an object's sockets, their tags and their attachments are kept while it hibernates. The
+// platform stores a list of strings with each socket and can find sockets by them, so each tag
+// becomes `name:value`.
 
-import { decodeTags, type Tags } from './socket-tags.ts'
+import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
+
+export interface Tags extends Omit<SocketCaller, 'grant'> {
+  readonly version?: number
+  readonly openedAtMs?: number
+  readonly leaseId?: string | undefined
+  readonly [name: string]: string | number | undefined
+}
 
 export interface SocketStore {
   /** Lists all sockets, including those that we have closed but whose clients have not answered. */
@@ -46,4 +54,24 @@ export class PlatformStore implements SocketStore {
   clearAttachment(socket: WebSocket): void {
     socket.serializeAttachment(null)
   }
+}
+
+const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs', 'payer']
+
+export function encodeTags(tags: Tags): string[] {
+  return Object.entries(tags)
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${name}:${value}`)
+}
+
+function decodeTags(encoded: readonly string[]): Tags {
+  const tags: Record<string, string | number> = {}
+  for (const tag of encoded) {
+    const colon = tag.indexOf(':')
+    const name = tag.slice(0, colon)
+    const value = tag.slice(colon + 1)
+    tags[name] = NUMERIC_TAGS.includes(name) ? Number(value) : value
+  }
+
+  return tags
 }

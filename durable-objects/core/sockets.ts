@@ -1,8 +1,18 @@
-// Adds limits to `HibernatingSockets`, which finds and closes an object's sockets: how many an IP
-// address may open, how fast a client may send, how much it may leave unread, and how long it may
-// stay silent. Objects use this class through leased-sockets.ts or compat-sockets.ts.
+// Accepts, finds and closes the WebSockets of one Durable Object, across hibernation. It limits how
+// many an IP address may open, how fast a client may send, how much it may leave unread, and how
+// long it may stay silent. Objects use this class through leased-sockets.ts or compat-sockets.ts.
+//
+// A socket without an attachment has been removed, and the frames that a hostile client keeps
+// sending on it are discarded.
+//
+// After waking, each socket's state is restored when it is first looked up, so that waking a large
+// room for one frame stays cheap. That lookup may find that a deployment has made the sockets
+// stale. All of them are then dropped before the object has seen any, and the object and its
+// clients recover as they would from a crash.
 
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
+import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
@@ -10,18 +20,22 @@ import {
   getSocketsPerAddressMax,
   type SocketLimitSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
-import { HibernatingSockets, type HibernationOptions } from './hibernating-sockets.ts'
-import { SocketBans } from './socket-bans.ts'
-import type { Tags } from './socket-tags.ts'
+import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import type { Refusal, SocketHost } from './feature.ts'
+import { PeerGuards } from './peer-guards.ts'
+import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
 import type { TraceSettings } from './tracing.ts'
 import { UnreadBytes } from './unread-bytes.ts'
-import { sendTo } from './websocket.ts'
-
-export type { Closure } from './hibernating-sockets.ts'
+import type { Upgrade } from './upgrade.ts'
+import { answerClose, closeWith, sendTo } from './websocket.ts'
 
 export interface SocketSettings extends SocketLimitSettings, TraceSettings {}
 
-export interface SocketOptions<State> extends HibernationOptions<State> {
+export interface SocketOptions<State> {
+  /** The version of the attachment format. Incrementing it makes the existing sockets stale. */
+  readonly version: number
+  /** Defaults to Cloudflare's hibernation API. */
+  readonly store?: SocketStore | undefined
   /** By default, the network is taken from the prefix of the object's name. */
   readonly network?: string | undefined
   /** Maximum number of bytes that we have sent, but clients have not read. Enforced by `send`. */
@@ -32,9 +46,36 @@ export interface SocketOptions<State> extends HibernationOptions<State> {
   readonly countsOnlyOpenSockets?: boolean
   /** Maximum time that a client may go without pinging. Used by `isSilent` and `sweep`. */
   readonly silenceMs?: number
+  /** Rebuilds a socket's state from its attachment. By default, the attachment is the state. */
+  restore?(attachment: unknown, socket: WebSocket): State | undefined
+  /** Closes a socket and tells its client why. By default, it sends Waypost's refusal frame. */
+  sendClose?(socket: WebSocket, refusal: RefusalCode, retryAfterMs?: number): void
+  /**
+   * Called before a socket is removed, so the object can still send frames on it or call `remove`.
+   * The exception is `adoptFingerprint`, which has already removed all sockets when it calls this.
+   */
+  beforeClose?(state: State, closure: Closure): void
+  /** Called after a socket has been removed. */
+  onClose?(socket: WebSocket, state: State, closure: Closure): void
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
-  readonly onPeerBanned?: (peer: Uint8Array) => void
+  onPeerBanned?(peer: Uint8Array): void
 }
+
+interface ClosedByObject {
+  readonly refusal: RefusalCode
+  readonly retryAfterMs: number
+  readonly code?: undefined
+}
+
+interface ClosedByClient {
+  readonly refusal?: undefined
+  /** The WebSocket close code, which may also say that the connection broke. */
+  readonly code: number
+  readonly wasClean: boolean
+}
+
+/** How a socket was closed. */
+export type Closure = ClosedByObject | ClosedByClient
 
 const SWEEP_EVERY_MS = 1_000
 
@@ -44,12 +85,15 @@ function unreadQuotaKey({ address, peer }: SocketCaller | Tags): string | undefi
 }
 
 /** The open sockets of one object, each with a value of type `State`. */
-export class Sockets<State> extends HibernatingSockets<State> {
+export class Sockets<State> {
   readonly network: string
   readonly bans: SocketBans
   readonly #ctx: DurableObjectState
   readonly #env: SocketSettings
   readonly #options: SocketOptions<State>
+  readonly #store: SocketStore
+  readonly #open = new Map<WebSocket, State>()
+  readonly #tags = new WeakMap<WebSocket, Tags>()
   /**
    * Rate limits start afresh after hibernation. That gains a client little, because hibernation
    * takes ten idle seconds.
@@ -57,20 +101,61 @@ export class Sockets<State> extends HibernatingSockets<State> {
   readonly #limiters = new WeakMap<WebSocket, Map<Rate, RateLimiter>>()
   readonly #unread: UnreadBytes
   #sweptAtMs = 0
+  #fingerprint: string
+  #hasSeenFreshSocket = false
+  #hasRestoredAll = false
+  #droppedSocketsOnWake = false
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
-    super(ctx, env, options)
+    const { network = networkOfRoom(ctx.id.name ?? ''), onPeerBanned } = options
+
+    this.network = network
     this.#ctx = ctx
     this.#env = env
     this.#options = options
+    this.#store = options.store ?? new PlatformStore(ctx)
     this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
-
-    const { network = networkOfRoom(ctx.id.name ?? ''), onPeerBanned } = options
-    this.network = network
-    this.bans = new SocketBans(this, { ctx, env, network, onPeerBanned })
+    this.#fingerprint = admissionFingerprint(env)
+    this.bans = new SocketBans(this, { ctx, env, network }, onPeerBanned)
   }
 
-  // ---- the number of sockets
+  // ---- finding sockets, and restoring them as needed
+
+  /** Returns the socket's state, or undefined if it has been removed or turns out to be stale. */
+  getState(socket: WebSocket): State | undefined {
+    return this.#open.get(socket) ?? this.#restore(socket)
+  }
+
+  isOpen(socket: WebSocket): boolean {
+    return this.getState(socket) !== undefined
+  }
+
+  get all(): ReadonlyMap<WebSocket, State> {
+    this.restoreAll()
+    return this.#open
+  }
+
+  /** Returns the open sockets whose tag `name` has this value. */
+  find(name: string, value: string | number): WebSocket[] {
+    return this.#store.listTagged(name, value).filter((socket) => this.isOpen(socket))
+  }
+
+  /** Returns one of the open sockets, without restoring the rest. */
+  findAny(): WebSocket | undefined {
+    return this.#store.list().find((socket) => this.isOpen(socket))
+  }
+
+  tagsOf(socket: WebSocket): Tags {
+    let tags = this.#tags.get(socket)
+    if (tags === undefined) {
+      tags = this.#store.readTags(socket)
+      this.#tags.set(socket, tags)
+    }
+
+    return tags
+  }
+
+  // ---- accepting sockets
 
   /**
    * Call this in the same task as `add`. It closes the sockets that were admitted under other
@@ -93,10 +178,69 @@ export class Sockets<State> extends HibernatingSockets<State> {
       return true
     }
 
+    // The store also lists removed sockets whose clients have not disconnected yet.
     const sockets = this.#options.countsOnlyOpenSockets
       ? this.find('address', caller.address)
-      : this.findConnected('address', caller.address)
+      : this.#store.listTagged('address', caller.address)
     return sockets.length < socketsMax
+  }
+
+  /**
+   * Call this before `add`. If the new client's fingerprint differs from that of the open sockets,
+   * this closes them all.
+   *
+   * During a deployment the Worker and an object can have different settings, and neither knows
+   * which are newer. Clients that were admitted under different settings must not communicate, so
+   * the new client's settings take precedence.
+   */
+  adoptFingerprint(fingerprint: string | undefined): void {
+    this.restoreAll()
+
+    if (fingerprint !== undefined && fingerprint !== this.#fingerprint) {
+      this.#closeAllAndNotify('edge-changed')
+      this.#fingerprint = fingerprint
+    }
+  }
+
+  /** The fingerprint that a socket must have. At first, it is that of the object's own settings. */
+  get fingerprint(): string {
+    return this.#fingerprint
+  }
+
+  /** False if the sockets were admitted by a Worker whose settings differ from this object's. */
+  get wereAdmittedUnderOwnSettings(): boolean {
+    return this.#fingerprint === admissionFingerprint(this.#env)
+  }
+
+  /** Accepts a socket. The platform allows ten tags, and `extraTags` may use three of them. */
+  add(upgrade: Upgrade, state: State, extraTags: Tags = {}, attachment: unknown = state): void {
+    const { address, peer, payer, untilMs } = upgrade.caller
+    const tags = {
+      address,
+      peer,
+      payer,
+      untilMs,
+      fingerprint: this.#fingerprint,
+      version: this.#options.version,
+      openedAtMs: Date.now(),
+      ...extraTags,
+    }
+
+    this.#ctx.acceptWebSocket(upgrade.socket, encodeTags(tags))
+    this.track(upgrade.socket, state, attachment)
+  }
+
+  /** Like `add`, for a socket that has already been accepted. */
+  track(socket: WebSocket, state: State, attachment: unknown = state): void {
+    this.#store.writeAttachment(socket, attachment)
+    this.#open.set(socket, state)
+  }
+
+  /** Writes the attachment, unless the socket has been removed. */
+  save(socket: WebSocket, attachment: unknown = this.#open.get(socket)): void {
+    if (this.#open.has(socket)) {
+      this.#store.writeAttachment(socket, attachment)
+    }
   }
 
   // ---- what clients send
@@ -202,5 +346,232 @@ export class Sockets<State> extends HibernatingSockets<State> {
         this.close(socket, 'vanished')
       }
     }
+  }
+
+  // ---- closing sockets
+
+  /** Closes a socket, sends the reason to the client, and notifies the object. */
+  close(socket: WebSocket, refusal: RefusalCode, retryAfterMs = 0): void {
+    const state = this.getState(socket)
+    if (state === undefined) {
+      return
+    }
+
+    const closure = { refusal, retryAfterMs }
+    this.#options.beforeClose?.(state, closure)
+    this.remove(socket, refusal, retryAfterMs)
+    this.#options.onClose?.(socket, state, closure)
+  }
+
+  /** Call this when the client has closed the socket, or the connection has broken. */
+  handleClose(socket: WebSocket, code: number, reason: string, wasClean = false): void {
+    // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`,
+    // so we restore the socket here.
+    const state = this.getState(socket)
+    if (state !== undefined) {
+      const closure = { code, wasClean }
+      this.#options.beforeClose?.(state, closure)
+      this.remove(socket)
+      this.#options.onClose?.(socket, state, closure)
+    }
+
+    answerClose(socket, code, reason)
+  }
+
+  /** Removes a socket without notifying the object. With a `refusal`, it also closes the socket. */
+  remove(socket: WebSocket, refusal?: RefusalCode, retryAfterMs?: number): void {
+    if (!this.#open.delete(socket)) {
+      return
+    }
+
+    this.#store.clearAttachment(socket)
+
+    if (refusal !== undefined) {
+      this.#sendClose(socket, refusal, retryAfterMs)
+    }
+  }
+
+  /**
+   * Removes all sockets before it notifies the object, so that no client hears the others leave.
+   */
+  #closeAllAndNotify(refusal: RefusalCode): void {
+    const closing = [...this.#open]
+    for (const [socket] of closing) {
+      this.remove(socket, refusal)
+    }
+
+    const closure = { refusal, retryAfterMs: 0 }
+    for (const [socket, state] of closing) {
+      this.#options.beforeClose?.(state, closure)
+      this.#options.onClose?.(socket, state, closure)
+    }
+  }
+
+  #sendClose(socket: WebSocket, refusal: RefusalCode, retryAfterMs?: number): void {
+    const { sendClose = closeWith } = this.#options
+    sendClose(socket, refusal, retryAfterMs)
+  }
+
+  // ---- restoring sockets after hibernation
+
+  restoreAll(): void {
+    if (this.#hasRestoredAll) {
+      return
+    }
+
+    for (const socket of this.#store.list()) {
+      if (!this.#open.has(socket)) {
+        this.#restore(socket)
+      }
+    }
+
+    this.#hasRestoredAll = true
+  }
+
+  /** True once `restoreAll` has run. */
+  get isRestored(): boolean {
+    return this.#hasRestoredAll
+  }
+
+  /** True if stale sockets have been dropped since the object woke. */
+  get droppedSocketsOnWake(): boolean {
+    return this.#droppedSocketsOnWake
+  }
+
+  #restore(socket: WebSocket): State | undefined {
+    const attachment = this.#store.readAttachment(socket)
+    if (attachment === null) {
+      return undefined
+    }
+
+    if (this.#isStale(socket)) {
+      this.#dropUnrestored(socket)
+      return undefined
+    }
+
+    const { restore } = this.#options
+    const state = restore === undefined ? (attachment as State) : restore(attachment, socket)
+    if (state !== undefined) {
+      this.#open.set(socket, state)
+    }
+
+    return state
+  }
+
+  /**
+   * Stale sockets are closed before a new one is accepted, so an object never has a mix of stale
+   * and fresh ones. Once one socket has proved fresh, we therefore skip reading the others' tags.
+   */
+  #isStale(socket: WebSocket): boolean {
+    if (this.#hasSeenFreshSocket) {
+      return false
+    }
+
+    const { fingerprint, version } = this.tagsOf(socket)
+    if (version !== this.#options.version) {
+      return true
+    }
+
+    // An application can route sockets directly to its own class, bypassing the edge. Those sockets
+    // have no fingerprint. They may stay, but say nothing about the others.
+    if (fingerprint === undefined) {
+      return false
+    }
+
+    if (fingerprint !== this.#fingerprint) {
+      return true
+    }
+
+    this.#hasSeenFreshSocket = true
+    return false
+  }
+
+  /**
+   * Closes all sockets that have no state yet. The object never saw them, so it is not notified.
+   */
+  #dropUnrestored(staleSocket: WebSocket): void {
+    // The platform does not list a socket that has a pending close event, as this one may have.
+    const sockets = new Set([staleSocket, ...this.#store.list()])
+
+    for (const socket of sockets) {
+      const isUnrestored = !this.#open.has(socket) && this.#store.readAttachment(socket) !== null
+      if (isUnrestored) {
+        this.#store.clearAttachment(socket)
+        this.#sendClose(socket, 'edge-changed')
+      }
+    }
+
+    this.#droppedSocketsOnWake = true
+  }
+}
+
+/**
+ * Keeps banned peers out of the object. The decision belongs to features such as the blacklist,
+ * which `guards` combines. This class tells them how each socket's peer behaves, and closes the
+ * sockets of the peers that they ban.
+ */
+export class SocketBans {
+  readonly guards: PeerGuards
+  readonly #sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'close'>
+  readonly #onPeerBanned: ((peer: Uint8Array) => void) | undefined
+  /** Saves decoding a socket's `peer` tag for every frame. */
+  readonly #peers = new WeakMap<WebSocket, Uint8Array | undefined>()
+
+  constructor(
+    sockets: Pick<Sockets<unknown>, 'find' | 'tagsOf' | 'close'>,
+    host: Omit<SocketHost, 'close'>,
+    onPeerBanned: ((peer: Uint8Array) => void) | undefined,
+  ) {
+    this.#sockets = sockets
+    this.#onPeerBanned = onPeerBanned
+    this.guards = new PeerGuards({ ...host, close: this.closePeer.bind(this) })
+  }
+
+  closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
+    for (const socket of this.#sockets.find('peer', toBase64url(peer))) {
+      this.#sockets.close(socket, code, retryAfterMs)
+    }
+
+    this.#onPeerBanned?.(peer)
+  }
+
+  async closePeerIfBanned(peer: Uint8Array): Promise<void> {
+    const refusal = await this.guards.checkPeer(peer)
+    if (refusal !== undefined) {
+      this.closePeer(peer, refusal)
+    }
+  }
+
+  async closeIfBanned(socket: WebSocket): Promise<void> {
+    const peer = this.#peerOf(socket)
+    if (peer !== undefined) {
+      await this.closePeerIfBanned(peer)
+    }
+  }
+
+  /** Call this when a client sends something. If it is banned, it is closed soon afterwards. */
+  noteActive(socket: WebSocket): void {
+    const peer = this.#peerOf(socket)
+    if (peer !== undefined) {
+      this.guards.onPeerActive(peer)
+    }
+  }
+
+  /** Reports that we have dropped one of the client's frames. That can lead to a ban. */
+  noteDropped(socket: WebSocket, reason: string): void {
+    const peer = this.#peerOf(socket)
+    if (peer !== undefined) {
+      this.guards.onDropped(peer, reason)
+    }
+  }
+
+  /** A third-party client has no peer id if both its user and its IP address are unknown. */
+  #peerOf(socket: WebSocket): Uint8Array | undefined {
+    if (!this.#peers.has(socket)) {
+      const peerText = this.#sockets.tagsOf(socket).peer
+      this.#peers.set(socket, peerText ? fromBase64url(peerText) : undefined)
+    }
+
+    return this.#peers.get(socket)
   }
 }

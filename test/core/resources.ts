@@ -28,11 +28,11 @@ export const MEMBERSHIP: Resources = [
 ]
 
 const CHANNELS: Resources = [
-  { sender: ['unsent'] },
-  { '#budget': ['#totalBytes', '#bytesByPeer'] },
+  'unsent',
+  { budget: ['#totalBytes', '#bytesByPeer'] },
   '#creatorByName',
-  '#unfinished',
-  { '#requests': ['#outgoing', '#incoming'] },
+  'unfinished',
+  { requests: ['#outgoing', '#incoming'] },
 ]
 
 const ROOM_TRANSPORT: Resources = [

@@ -12,7 +12,12 @@ import type {
 } from '../../protocol/core/room/server/host-interface.ts'
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
+import {
+  addressSlot,
+  type Member,
+  packMember,
+  unpackMember,
+} from '../../protocol/core/room/server/member.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
@@ -21,7 +26,6 @@ import {
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
-import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 
 /**
  * The room's end of a socket. The receiver must copy each message, because a broadcast sends the

@@ -32,7 +32,7 @@ export interface IncomingItem {
 /** The parts of a room's view that know who is a member. */
 export interface AdmittingRoom {
   readonly members: { readonly current: readonly Endpoint[] }
-  readonly gate: { admit(item: IncomingItem): void }
+  admit(item: IncomingItem): void
 }
 
 /** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
@@ -52,5 +52,5 @@ export function admitContent(
     }
   }
 
-  room.gate.admit({ from, size: 0, waitsForJoinEvent: true, proceed, reject })
+  room.admit({ from, size: 0, waitsForJoinEvent: true, proceed, reject })
 }

@@ -1,24 +1,38 @@
-// The named channels of one *owner*, such as a room or the client. This class creates the channels,
-// and routes each message that the owner receives to the one that it names.
-//
-// channel-sender.ts sends messages and requests, channel-inbox.ts delivers them to listeners, and
-// requests.ts matches replies to requests.
+// The named channels of one owner (owner.ts), such as a room or the client. This class checks and
+// encodes what the application sends, which the owner then carries. It routes each message that the
+// owner receives to its channel (named-channel.ts), and each reply to its request (requests.ts).
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { CHANNEL_NAME_LENGTH_MAX } from '../../../protocol/core/channels/messages.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import {
+  CHANNEL_NAME_LENGTH_MAX,
+  type ContentMessage,
+  encodeMessage,
+  MESSAGE_ID_BYTES,
+  type MessageFlags,
+  messageId,
+  type PlainMessage,
+} from '../../../protocol/core/channels/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ChannelOptions, Contact, RoomChannel } from '../api.ts'
-import { nowMs } from '../base/clock.ts'
+import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To, Via } from '../api.ts'
+import { nowMs, wallClockMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import { checkOptions } from '../base/options.ts'
+import { checkChoice, checkOptions } from '../base/options.ts'
+import { belongsTo, parseRecipient } from '../base/recipient.ts'
 import type { Handling } from '../link/handling.ts'
-import { BufferBudget } from './buffer-budget.ts'
-import type { ReceivedContent } from './channel-inbox.ts'
-import { ChannelSender } from './channel-sender.ts'
-import { loadStreams } from './lazy-modules.ts'
-import { type ChannelMessage, NO_ROOM, rejectAndCount } from './messages.ts'
-import { type CallerScope, type ChannelCalls, NamedChannel } from './named-channel.ts'
-import type { ChannelOwner, Transmit } from './owner.ts'
+import { loadCompression } from './lazy-modules.ts'
+import { type ChannelMessage, checkSize, NO_ROOM, rejectAndCount } from './messages.ts'
+import {
+  BufferBudget,
+  type CallerScope,
+  NamedChannel,
+  type ReceivedContent,
+} from './named-channel.ts'
+import type { ChannelOwner, Mailable, OwnerSendOptions } from './owner.ts'
+import { firstSuccess, isList, sendToEach } from './recipients.ts'
 import { Requests } from './requests.ts'
 
 /**
@@ -27,33 +41,30 @@ import { Requests } from './requests.ts'
  */
 const CHANNEL_OVERHEAD_BYTES = 8_192
 
+type AddressedOptions<Recipients = To> = SendOptions & { readonly to?: Recipients }
+
 /** `From` is the type by which the application sees the sender of a message. */
 export class Channels<From extends Contact> {
   readonly byName = new Map<string, NamedChannel<From>>()
-  readonly sender: ChannelSender
+  /** Number of the application's reliable messages whose `send()` has not settled. */
+  unsent = 0
   /** When we last sent anything. Features read it to learn whether the application is active. */
   sentAtMs = 0
-  readonly #owner: ChannelOwner
-  readonly #requests: Requests
-  readonly #budget = new BufferBudget()
-  /**
-   * For each channel that the application has not opened, the id of the peer that first used it.
-   */
+  readonly owner: ChannelOwner
+  readonly requests: Requests
+  readonly budget = new BufferBudget()
+  /** The messages whose listeners are still running. Each holds up its link until it finishes. */
+  readonly unfinished = new Set<Handling>()
+  /** For each channel that the application has not opened, the peer that first used it. */
   readonly #creatorByName = new Map<string, string>()
-  /**
-   * The messages whose listeners are still running. Each holds up its link until it is finished.
-   */
-  readonly #unfinished = new Set<Handling>()
+  /** Each channel that compresses its messages has a queue, which keeps them in order. */
+  readonly #compressionQueues = new Map<string, SerialQueue>()
+  /** This starts at random, so that a late reply to an earlier page matches no request of ours. */
+  #lastRequestNumber = Math.floor(Math.random() * 2 ** 32)
 
   constructor(owner: ChannelOwner) {
-    const transmit: Transmit = (bytes, options, mailable) => {
-      this.sentAtMs = nowMs()
-      return owner.send(bytes, options, mailable)
-    }
-
-    this.#owner = owner
-    this.#requests = new Requests(owner, transmit)
-    this.sender = new ChannelSender(owner, transmit, this.#requests)
+    this.owner = owner
+    this.requests = new Requests(owner, (bytes, options) => this.#transmit(bytes, options))
   }
 
   /**
@@ -83,12 +94,14 @@ export class Channels<From extends Contact> {
     // From now on the channel is the application's, so it no longer counts against a peer.
     const creator = this.#creatorByName.get(name)
     if (creator !== undefined) {
-      this.#budget.release(creator, CHANNEL_OVERHEAD_BYTES)
+      this.budget.release(creator, CHANNEL_OVERHEAD_BYTES)
       this.#creatorByName.delete(name)
     }
 
-    if (compress) {
-      this.sender.enableCompression(name)
+    // Compression stays on once it is enabled. Otherwise a later message could overtake one that is
+    // still being compressed.
+    if (compress && !this.#compressionQueues.has(name)) {
+      this.#compressionQueues.set(name, new SerialQueue())
     }
 
     const channel = this.#getChannel(name)
@@ -101,38 +114,159 @@ export class Channels<From extends Contact> {
 
   /** Returns the channel with this name, and creates it if necessary. */
   #getChannel(name: string): NamedChannel<From> {
-    const existing = this.byName.get(name)
-    if (existing !== undefined) {
-      return existing
-    }
-
-    const owner = this.#owner
-    const calls: ChannelCalls = {
-      send: (message, options) => this.sender.send(name, message, options),
-      request: (message, options) => this.sender.request(name, message, options),
-      open: (options) =>
-        owner.shared.whenReady('open', options, async (laterOptions) => {
-          const { openStream } = await loadStreams()
-          return openStream(owner, name, laterOptions)
-        }),
-      sendFile: (file, options) =>
-        owner.shared.whenReady('sendFile', options, async (laterOptions) => {
-          const { sendFile } = await loadStreams()
-          return sendFile(owner, name, file, laterOptions)
-        }),
-    }
-
-    const channel = new NamedChannel<From>(name, calls, {
-      reply: (message, results) => this.#requests.sendReply(message, results),
-      budget: this.#budget,
-      unfinished: this.#unfinished,
-      onListen: (event) => this.#owner.onListen?.(event),
-      isClosed: () => this.#owner.isClosed === true,
-      reject: (message, reason) => this.#reject(message, reason),
-    })
-
+    const channel = this.byName.get(name) ?? new NamedChannel<From>(name, this)
     this.byName.set(name, channel)
     return channel
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  send(
+    channel: string,
+    value: unknown,
+    options?: AddressedOptions<To | readonly To[]>,
+  ): Promise<Receipt | Receipt[]> {
+    const list = options?.to
+    if (!isList(list)) {
+      return this.#sendOne(channel, value, options as AddressedOptions)
+    }
+
+    return this.#whenReady('send', value, options, (sameValue, laterOptions) =>
+      this.#sendToList(channel, sameValue, laterOptions ?? {}, list),
+    )
+  }
+
+  /** Makes the call once the owner is ready, with the value as it is now. */
+  #whenReady<Options extends SendOptions, Result>(
+    what: string,
+    value: unknown,
+    options: Options | undefined,
+    call: (value: unknown, options: Options | undefined) => Promise<Result>,
+  ): Promise<Result> {
+    const { shared } = this.owner
+    const callWithCopy = async () => {
+      const [copy] = decodeCbor(encodeCbor([value], 'message'))
+      return shared.whenReady(what, options, (laterOptions) => call(copy, laterOptions))
+    }
+
+    return shared.isReady ? call(value, options) : callWithCopy()
+  }
+
+  async #sendToList(channel: string, value: unknown, options: SendOptions, list: readonly To[]) {
+    const sendOnce = (to: To) => this.#sendOne(channel, value, { ...options, to })
+
+    // This is the tab that we run in, if the list names it.
+    const ownTab = list.map((to) => this.owner.findOwnEndpoint?.(to)).find(Boolean)
+
+    const sendToListEntry = async (to: To) => {
+      // As with any peer or user, it is enough if one of its tabs confirms the message.
+      const sendings = withOwnTab(to, ownTab).map(sendOnce)
+      return { ...(await firstSuccess(sendings)), to }
+    }
+
+    return sendToEach(this.owner.withoutSelf?.(list) ?? list, sendToListEntry)
+  }
+
+  /** Sends to one recipient, or to everyone. The promise has the message's `id` as a property. */
+  #sendOne(channel: string, value: unknown, options: AddressedOptions | undefined) {
+    // The options are not checked yet, because invalid ones must reject the promise and not throw.
+    const isReliable = options?.reliable !== false
+    const recipient = options?.to as Partial<Endpoint> | undefined
+    const id = newMessageId({ isForAllEndpoints: !recipient?.connectionId })
+
+    const message = { kind: 'message', channel, id, isCompressed: false } as const
+    const send = (sameValue: unknown, laterOptions: AddressedOptions | undefined) =>
+      this.#sendMessage({ ...message, value: sameValue }, laterOptions)
+
+    const sending = isReliable
+      ? this.#whenReady('send', value, options, send)
+      : send(value, options)
+    const result = Object.assign(sending, { id: toBase64url(id) })
+    if (isReliable) {
+      this.owner.onSend?.(channel, value, options?.to, result)
+    }
+
+    return result
+  }
+
+  async #sendMessage(message: PlainMessage, options: AddressedOptions = {}): Promise<Receipt> {
+    checkSendOptions('send', options, this.owner.extraOptions)
+
+    // Only an unreliable message gets here so early. It is lost, as it would be while offline.
+    if (!this.owner.shared.isReady) {
+      return { id: toBase64url(message.id), via: 'relay' }
+    }
+
+    this.owner.assertMaySend(options.to)
+
+    const unsentCount = options.reliable === false ? 0 : 1
+    this.unsent += unsentCount
+
+    try {
+      const via = await this.#encodeAndTransmit(message, options)
+      return { id: toBase64url(message.id), via }
+    } finally {
+      this.unsent -= unsentCount
+    }
+  }
+
+  request(channel: string, value: unknown, options?: AddressedOptions): Promise<unknown> {
+    return this.#whenReady('request', value, options, (sameValue, laterOptions) =>
+      this.#request(channel, sameValue, laterOptions),
+    )
+  }
+
+  async #request(
+    channel: string,
+    value: unknown,
+    options: AddressedOptions = {},
+  ): Promise<unknown> {
+    const { owner } = this
+    checkSendOptions('request', options)
+    owner.assertMaySend(options.to)
+
+    if (options.to === undefined) {
+      throw new TypeError('request: `to` is missing; name a peer')
+    }
+
+    const endpoint = owner.findOwnEndpoint?.(options.to) ?? owner.findEndpoint(options.to)
+    const requestNumber = ++this.#lastRequestNumber
+    const id = newMessageId({ isForAllEndpoints: false })
+
+    const sending = this.#encodeAndTransmit(
+      { kind: 'request', channel, id, value, isCompressed: false, requestNumber },
+      { ...options, to: endpoint },
+    )
+    return this.requests.waitForReply({ endpoint, requestNumber, sending }, options)
+  }
+
+  /**
+   * Passes a message or a request to the owner, after compressing it if the channel asks for that.
+   * Throws if its value cannot be encoded or is too large.
+   */
+  #encodeAndTransmit(message: ContentMessage, options: OwnerSendOptions): Promise<Via> {
+    const { kind, channel, id } = message
+    const bytes = encodeMessage(this.owner.room, message)
+    checkSize(kind === 'request' ? 'request' : 'send', bytes, options)
+
+    // Only a plain message may wait in a mailbox.
+    const mailable = kind === 'message' ? { channel, id } : undefined
+    const transmit = (finalBytes: Uint8Array, finalOptions: OwnerSendOptions) =>
+      this.#transmit(finalBytes, finalOptions, mailable)
+
+    const queue = this.#compressionQueues.get(channel)
+    const sending =
+      queue === undefined
+        ? transmit(bytes, options)
+        : loadCompression().then((code) => code.sendCompressed(bytes, options, queue, transmit))
+
+    this.owner.tracer?.traceMessage(message, bytes.length, sending)
+    return sending
+  }
+
+  #transmit(bytes: Uint8Array, options: OwnerSendOptions, mailable?: Mailable): Promise<Via> {
+    this.sentAtMs = nowMs()
+    return this.owner.send(bytes, options, mailable)
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -143,39 +277,39 @@ export class Channels<From extends Contact> {
       case 'request':
         return this.#receiveContent(message)
       case 'reply':
-        return this.#requests.onReply(message)
+        return this.requests.onReply(message)
       case 'cancel':
-        return this.#requests.onCancel(message)
+        return this.requests.onCancel(message)
       default:
-        return rejectAndCount(this.#owner, message, 'invalid')
+        return rejectAndCount(this.owner, message, 'invalid')
     }
   }
 
   #receiveContent(message: ReceivedContent<From>): void {
     const { channel, via, from } = message
-    this.#owner.tracer?.traceMessage(message, message.size, via)
+    this.owner.tracer?.traceMessage(message, message.size, via)
 
     const namedChannel = this.admit(channel, from)
     if (namedChannel === undefined) {
-      return this.#reject(message, 'overloaded')
+      return this.reject(message, 'overloaded')
     }
 
     if (message.kind === 'request') {
-      message.signal = this.#requests.onRequest(message)
+      message.signal = this.requests.onRequest(message)
     }
 
-    namedChannel.inbox.receive(message)
+    namedChannel.receive(message)
   }
 
-  #reject(message: ReceivedContent<From>, reason: Rejection): void {
+  reject(message: ReceivedContent<From>, reason: Rejection): void {
     if (message.kind === 'request') {
-      this.#requests.forget(message)
+      this.requests.forget(message)
     }
 
-    rejectAndCount(this.#owner, message, reason)
+    rejectAndCount(this.owner, message, reason)
 
     if (reason === 'overloaded') {
-      this.#owner.onOverflow?.(message)
+      this.owner.onOverflow?.(message)
     }
   }
 
@@ -185,7 +319,7 @@ export class Channels<From extends Contact> {
    */
   admit(name: string, from: From): NamedChannel<From> | undefined {
     if (!this.byName.has(name)) {
-      if (!this.#budget.tryReserve(from.id, CHANNEL_OVERHEAD_BYTES)) {
+      if (!this.budget.tryReserve(from.id, CHANNEL_OVERHEAD_BYTES)) {
         return undefined
       }
 
@@ -197,18 +331,44 @@ export class Channels<From extends Contact> {
 
   /** Ends the unanswered requests to and from the endpoint. */
   endpointLeft(endpoint: Endpoint): void {
-    this.#requests.endpointLeft(endpoint)
+    this.requests.endpointLeft(endpoint)
   }
 
   close(error: WaypostError): void {
-    this.#requests.close(error)
+    this.requests.close(error)
 
     // Other rooms share the links, which should not wait for the listeners of a closed room.
-    const belongsToRoom = this.#owner.room !== NO_ROOM
+    const belongsToRoom = this.owner.room !== NO_ROOM
     if (belongsToRoom) {
-      for (const handling of this.#unfinished) {
+      for (const handling of this.unfinished) {
         handling.finish()
       }
     }
+  }
+}
+
+/**
+ * Returns the recipients for one entry of a list, which is normally just that entry.
+ *
+ * Given `[ourUser, ownTab]`, `sendToEach` leaves out the tab, because the user includes it. But a
+ * message to our own user or peer reaches only its other tabs, so we add our tab back here.
+ */
+function withOwnTab(to: To, ownTab: Endpoint | undefined): To[] {
+  const isPeerOrUser = !parseRecipient(to).connectionId
+  return ownTab && isPeerOrUser && belongsTo(ownTab, to) ? [to, ownTab] : [to]
+}
+
+function newMessageId(flags: MessageFlags): Uint8Array {
+  const randomBytes = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
+  return messageId(randomBytes, wallClockMs(), flags)
+}
+
+function checkSendOptions(what: string, options: SendOptions, extra: readonly string[] = []): void {
+  checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...extra])
+  checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
+
+  const { signal } = options
+  if (signal?.aborted) {
+    throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })
   }
 }

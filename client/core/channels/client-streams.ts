@@ -1,39 +1,56 @@
-// The byte streams of one client, grouped by *link*, the connection to one endpoint (such as a
-// browser tab) of a peer. Loaded when either side opens the first stream.
+// The byte streams of one client, grouped by link. Loaded when either side opens the first stream.
 //
 // Each stream has a label, which says whether it belongs to the application's channels or to a
-// feature. The optional `streamShaper` limits the bandwidth of all of them.
+// feature. A channel's incoming stream or file waits here until the channel has a listener. The
+// optional `streamShaper` limits the bandwidth of all streams.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DEPARTED_GRACE_MS, ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
+import type { ChannelEvents, Contact, Fields, RoomPeer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
+import type { Listeners } from '../base/listeners.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { ClientFeatures } from '../client-features.ts'
+import type { ClientParts } from '../client-parts.ts'
 import type { StreamShaper } from '../extensions.ts'
-import { revokedError } from '../link/errors.ts'
+import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import { revokedError } from '../link/send-options.ts'
 import { ExtraConnections } from '../streams/extra-connections.ts'
 import { LinkStreams, type StreamsLink } from '../streams/link-streams.ts'
 import { RemoteEndpoint } from '../streams/remote.ts'
 import type { PeerStream, WaypostStream } from '../streams/stream.ts'
+import { type AdmittingRoom, admitContent } from './admit-content.ts'
 import { Downloads } from './files/receive.ts'
-import { NO_ROOM } from './messages.ts'
-import { routeStream, type StreamReceivers } from './stream-router.ts'
-import { notConnectedError } from './transfers.ts'
+import { mayUseClientChannels, NO_ROOM } from './messages.ts'
+import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 
 /** The label of streams that belong to channels. Each feature has a label of its own. */
 const CHANNEL_STREAM = 'waypost/channel'
 
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
-/** What streams need from the client. Through its base, that includes its links and channels. */
-export interface StreamsClient extends StreamReceivers {
+interface RoomReceiver extends AdmittingRoom {
+  readonly channels: StreamChannels<RoomPeer<Fields>>
+}
+
+/** What streams need from the client (../client.ts). */
+export interface StreamsClient {
+  readonly parts: ClientParts
+  readonly links: Links
+  readonly features: ClientFeatures | undefined
+  readonly channels: StreamChannels<Contact>
+  /** The application's rooms, by name. */
+  readonly rooms: { readonly views: ReadonlyMap<string, RoomReceiver> }
   /** The receivers of streams by label. Streams with other labels are refused. */
   readonly streamHandlers: Map<string, StreamHandler>
-  readonly features: ClientFeatures | undefined
+  dropped(reason: DropReason): void
 }
 
 export class ClientStreams {
@@ -157,8 +174,7 @@ export class ClientStreams {
 
     this.#graceTimers.delete(link)
 
-    // We keep the numbering only for a *visible* link, one that the application may use. The others
-    // serve only features.
+    // We keep the numbering only for a link that the application may use.
     if (machine !== undefined && link.isVisible) {
       this.#endedMachines.set(machineKey(link), machine)
     }
@@ -268,10 +284,12 @@ export class ClientStreams {
     return this.#client.features?.extensions.streamShaper
   }
 
+  // ---- incoming streams -------------------------------------------------------------------------
+
   /** Passes a stream that the peer has opened to the channels, or to the feature with its label. */
   #receiveStream(stream: PeerStream, from: PeerLink): void {
     if (stream.label === CHANNEL_STREAM) {
-      void routeStream(this.#client, this.#downloads, stream, from)
+      void this.#routeToChannel(stream, from)
       return
     }
 
@@ -283,8 +301,164 @@ export class ClientStreams {
     stream.accept()
     handler(stream, from)
   }
+
+  /**
+   * Reads the stream's header, and then passes the stream to the channel that it names, or refuses
+   * it. The rules are the same as for messages.
+   */
+  async #routeToChannel(stream: PeerStream, from: PeerLink): Promise<void> {
+    const { links, channels } = this.#client
+    const readOffer = (offer: unknown) => this.#downloads.receiveOffer(stream, from, offer)
+    let incoming: IncomingStream
+
+    try {
+      incoming = await receiveStream(stream, readOffer)
+    } catch (error) {
+      return this.#onHeaderFailure(stream, error)
+    }
+
+    // A blocked peer gets the same refusal as a peer that shares no room with us.
+    if (links.blocked.has(from.id)) {
+      stream.refuse('not-a-member')
+    } else if (incoming.room !== NO_ROOM) {
+      this.#routeToRoom(incoming, from)
+    } else if (!from.isVisible) {
+      stream.refuse('not-a-member')
+    } else if (!mayUseClientChannels(from)) {
+      stream.refuse('not-allowed')
+    } else {
+      passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
+    }
+  }
+
+  #routeToRoom(incoming: IncomingStream, from: PeerLink): void {
+    const { stream } = incoming
+    const room = this.#client.rooms.views.get(incoming.room)
+    if (room === undefined) {
+      return stream.refuse('not-a-member')
+    }
+
+    // A stream can arrive before the room has told the application that its sender has joined.
+    // `admitContent` then holds it back until that has happened.
+    admitContent(
+      room,
+      from,
+      (peer) => passToChannel(room.channels, incoming, peer),
+      (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),
+    )
+  }
+
+  #onHeaderFailure(stream: PeerStream, error: unknown): void {
+    // If the stream itself has failed, its sender already knows the cause.
+    if (error instanceof WaypostError) {
+      return
+    }
+
+    const isPeersFault = error instanceof RangeError || error instanceof WireError
+    if (isPeersFault) {
+      this.#client.dropped('malformed')
+    } else {
+      this.#client.parts.failures.reporter('receiving a stream')(error)
+    }
+
+    stream.refuse('malformed')
+  }
 }
 
 function machineKey({ id, connectionId }: PeerLink): string {
   return id + connectionId
+}
+
+// ---- streams that wait for a listener -----------------------------------------------------------
+
+/** How many streams and files may wait for a channel's first listener. Further ones are refused. */
+const WAITING_STREAMS_MAX = 16
+
+/** A stream or a file that is new to the application. Its `kind` is the name of its event. */
+type NewStream = Exclude<IncomingStream, { kind: 'resumption' }>
+
+/** The part of `Channels` that incoming streams use. */
+interface StreamChannels<From> {
+  /** Finds or creates the channel. Returns undefined if the peer may not make us create another. */
+  admit(name: string, from: From): StreamChannel<From> | undefined
+}
+
+interface StreamChannel<From> {
+  readonly listeners: Listeners<ChannelEvents<unknown, unknown, From>>
+  watchListeners(callback: () => void): void
+}
+
+/** `oncePer` cannot return a generic function, so we state the type of its result ourselves. */
+type GetWaitingStreams = <From>(channel: StreamChannel<From>) => WaitingStreams<From>
+
+/** Returns the channel's queue, and creates it on first use. */
+const getWaitingStreams = oncePer(
+  (channel: StreamChannel<never>) => new WaitingStreams(channel),
+) as GetWaitingStreams
+
+/** Passes a stream to the channel that it names. The sender's rights must have been checked. */
+function passToChannel<From extends Contact>(
+  channels: StreamChannels<From>,
+  incoming: IncomingStream,
+  from: From,
+): void {
+  // The stream continues a file that the application has already accepted.
+  if (incoming.kind === 'resumption') {
+    return incoming.resume()
+  }
+
+  const channel = channels.admit(incoming.channel, from)
+  if (channel === undefined) {
+    return incoming.stream.refuse('too-many-waiting')
+  }
+
+  getWaitingStreams(channel).receive(incoming, from)
+}
+
+class WaitingStreams<From> {
+  readonly #listeners: Listeners<ChannelEvents<unknown, unknown, From>>
+  readonly #queue: { readonly incoming: NewStream; readonly from: From }[] = []
+
+  constructor(channel: StreamChannel<From>) {
+    this.#listeners = channel.listeners
+    channel.watchListeners(() => this.#deliverOrDiscard())
+  }
+
+  /**
+   * Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control
+   * limits how much data a waiting stream buffers.
+   */
+  receive(incoming: NewStream, from: From): void {
+    // Discard cancelled streams first, so that they do not count against the limit.
+    this.#deliverOrDiscard()
+
+    const hasListener = this.#listeners.has(incoming.kind)
+    if (!hasListener && this.#queue.length >= WAITING_STREAMS_MAX) {
+      return incoming.stream.refuse('too-many-waiting')
+    }
+
+    incoming.stream.accept()
+    this.#queue.push({ incoming, from })
+    this.#deliverOrDiscard()
+  }
+
+  /** Discards the streams that were cancelled, and delivers those that have a listener. */
+  #deliverOrDiscard(): void {
+    // We take all streams out of the queue first, and put back only those that must wait longer.
+    const taken = this.#queue.splice(0)
+
+    for (const waiting of taken) {
+      const { incoming, from } = waiting
+      const { stream } = incoming
+      if (stream.readError !== undefined) {
+        stream.reset()
+      } else if (!this.#listeners.has(incoming.kind)) {
+        this.#queue.push(waiting)
+      } else if (incoming.kind === 'file') {
+        this.#listeners.emit('file', incoming.file, { from })
+      } else {
+        this.#listeners.emit('stream', stream, { from })
+      }
+    }
+  }
 }

@@ -22,8 +22,8 @@ import { compress, decompress } from '../base/deflate.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
+import type { SchemaResult } from './messages.ts'
 import type { OwnerSendOptions } from './owner.ts'
-import type { SchemaResult } from './run-schema.ts'
 
 /** Smaller messages are sent as they are, because they rarely shrink. */
 const COMPRESS_FROM_BYTES = 256

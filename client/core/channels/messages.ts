@@ -1,5 +1,5 @@
 // A channel's message as we have received it, and the checks on messages that rooms and the client
-// share. An *endpoint* is one running client of a peer, such as a browser tab.
+// share.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -13,8 +13,9 @@ import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, SendOptions, Via } from '../api.ts'
+import type { Contact, Schema, SendOptions, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
+import { isThenable, report } from '../base/listeners.ts'
 import type { Handling } from '../link/handling.ts'
 import { NO_ROOM } from '../link/send-options.ts'
 
@@ -62,8 +63,7 @@ export function readMessage(
 
 /** Messages and streams on the client's own channels, outside any room, need the right `mail`. */
 export function mayUseClientChannels(from: Endpoint): boolean {
-  const isDenied = lacks(from, DENIED.mail)
-  return !isDenied
+  return !lacks(from, DENIED.mail)
 }
 
 /** Throws `too-large` if an encoded message cannot be sent. `what` names the call. */
@@ -105,4 +105,40 @@ export function rejectAndCount(
 ): void {
   countRejection(counter, reason)
   handling.reject(reason)
+}
+
+/** The value is invalid if there are `issues`. Otherwise, `value` is the schema's output. */
+export interface SchemaResult {
+  readonly value?: unknown
+  readonly issues?: unknown
+}
+
+/**
+ * Validates a value with any schema that implements Standard Schema (https://standardschema.dev).
+ * Returns a promise only if the schema is asynchronous. Never throws or rejects.
+ */
+export function runSchema(
+  schema: Schema<unknown> | undefined,
+  value: unknown,
+): SchemaResult | Promise<SchemaResult> {
+  if (schema === undefined) {
+    return { value }
+  }
+
+  try {
+    const result = schema['~standard'].validate(value) as SchemaResult | PromiseLike<SchemaResult>
+    return isThenable(result)
+      ? Promise.resolve(result as PromiseLike<SchemaResult>).catch(onSchemaError)
+      : result
+  } catch (error) {
+    return onSchemaError(error)
+  }
+}
+
+/**
+ * A schema that throws is a bug in the application. We report it, and count the value as invalid.
+ */
+function onSchemaError(error: unknown): SchemaResult {
+  report(error)
+  return { issues: [error] }
 }

@@ -1,8 +1,6 @@
 // What a set of channels needs from its *owner*, which carries their messages. There are three
 // owners. A room reaches its members. The client reaches any peer, even by mail. The feature
 // `private` reaches a peer through other peers.
-//
-// An *endpoint* is one running client of a peer, such as a browser tab.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { HandleEvents, SendOptions, To, Via } from '../api.ts'
@@ -27,13 +25,6 @@ export interface Mailable {
 
 /** Each owner has the members of `EveryOwner`, and those of its own kind. */
 export interface ChannelOwner extends EveryOwner, Partial<RoomOnly & ClientOnly & PrivateOnly> {}
-
-/** Calls the owner's `send`, and records that the application is active. */
-export type Transmit = (
-  bytes: Uint8Array,
-  options: OwnerSendOptions,
-  mailable?: Mailable,
-) => Promise<Via>
 
 interface EveryOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */

@@ -19,7 +19,7 @@ import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { cancellations, FAILED, logToConsole, report } from '../base/listeners.ts'
 import { type ChannelMessage, checkSize, type ReceivedMessage } from './messages.ts'
-import type { ChannelOwner, Transmit } from './owner.ts'
+import type { ChannelOwner, OwnerSendOptions } from './owner.ts'
 
 /**
  * Reports an error that a request's listener has thrown. Throwing is a normal way to decline a
@@ -29,6 +29,9 @@ export function reportDeclined(error: unknown): typeof FAILED {
   const isOutsidePage = typeof document === 'undefined'
   return isOutsidePage ? logToConsole(error) : report(error)
 }
+
+/** Calls the owner's `send`, and records that the application is active. */
+type Transmit = (bytes: Uint8Array, options: OwnerSendOptions) => Promise<unknown>
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
@@ -51,7 +54,6 @@ interface PendingRequest {
  */
 const EARLY_CANCELLATIONS_MAX = 1_000
 
-/** An endpoint is one running client of a peer. */
 const endpointKey = ({ id, connectionId }: Endpoint) => `${id} ${connectionId} `
 
 /** Identifies a peer's request. The result begins with the key of its endpoint. */

@@ -46,7 +46,7 @@ export function verifyMember(
 
   // Update which members the application sees. We defer that, because the room may be in the middle
   // of announcing its members.
-  queueMicrotask(() => client.rooms.views.get(connection.name)?.tracker.refilter())
+  queueMicrotask(() => client.rooms.views.get(connection.name)?.refilter())
 }
 
 /** Until the feature `users` has loaded, we know no keys, and no key counts as wrong. */

@@ -106,7 +106,7 @@ export function createRoomAccess(
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
     password: view?.activeRoom.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
-    exclude: (isExcluded) => view?.tracker.exclude(isExcluded),
+    exclude: (isExcluded) => view?.exclude(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {
         // Like `afterJoin`, `admitContent` waits for the member's join. It also checks its right.
@@ -131,7 +131,7 @@ function afterJoin(
   member: Endpoint,
   callback: (peer: RoomPeer<Fields>) => void,
 ): void {
-  view.gate.admit({
+  view.admit({
     from: member,
     size: 0,
     waitsForJoinEvent: true,

@@ -33,10 +33,16 @@ import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
 import type { Negotiation } from '../webrtc/negotiation.ts'
-import { rejectionError, revokedError, sendAbortedError } from './errors.ts'
 import { createHandling, type Handling, UNACKNOWLEDGED } from './handling.ts'
 import { type Carrier, SecureCarriers } from './secure-carriers.ts'
-import { type LinkSendOptions, NO_ROOM, type PeerLinkSettings } from './send-options.ts'
+import {
+  type LinkSendOptions,
+  NO_ROOM,
+  type PeerLinkSettings,
+  rejectionError,
+  revokedError,
+  sendAbortedError,
+} from './send-options.ts'
 
 /** The bit mask of denied rights that denies everything. */
 export const ALL_DENIED = 255

@@ -60,7 +60,7 @@ export function applyBlocked(
   }
 
   for (const view of rooms.views.values()) {
-    view.tracker.refilter()
+    view.refilter()
   }
 
   features?.extensions.onBlockChange?.()

@@ -1,8 +1,12 @@
 // What the parts of a room need from the client that it belongs to (../client.ts).
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
+import type { PeerStream } from '../streams/stream.ts'
+import type { Tracer } from '../tracer.ts'
 
 export interface ClientServices {
   /** The client's identity, cryptography and edges. */
@@ -13,10 +17,17 @@ export interface ClientServices {
   dropped(reason: DropReason): void
 }
 
-/**
- * Numbers the client's presence updates and unreliable frames. It is not reset when we join a room
- * again, because members may still remember a number from our earlier visit.
- */
-export interface UpdateCounter {
+/** What the application's channels need in addition, in a room or outside of one. */
+export interface SenderServices extends ClientServices {
+  readonly features: ClientFeatures | undefined
+  readonly roomTracer: Tracer | undefined
+  openStream(endpoint: Endpoint): Promise<PeerStream>
+}
+
+export interface ViewServices extends SenderServices {
+  /**
+   * Numbers the client's presence updates and unreliable frames. It is not reset when we join a
+   * room again, because members may still remember a number from our earlier stay.
+   */
   nextUpdateNumber(): number
 }

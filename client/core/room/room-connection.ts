@@ -54,7 +54,7 @@ export class RoomConnection {
   readonly name: string
   readonly network: string
   readonly machine: RoomClientMachine
-  /** The connection id of the room's host, which host-tracker.ts sets for the links. */
+  /** The connection id of the room's host, which members.ts sets for the links. */
   hostId?: string
   readonly listener: (event: RoomEvent) => void
   readonly #options: RoomConnectionOptions

@@ -3,10 +3,10 @@
 //
 // An incoming message takes these steps, whichever way it has come:
 //
-// 1. The gate (message-gate.ts) holds it until the edge has listed its sender.
+// 1. The view (room-view.ts) holds it until the edge has listed its sender.
 // 2. A frame is checked and decrypted. The sender's presence, if the message has it, is reported.
 // 3. The sender's inbox holds it until its turn.
-// 4. The gate holds it until the application has had the sender's `join`, and then delivers it.
+// 4. The view holds it until the application has had the sender's `join`, and then delivers it.
 
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
@@ -15,7 +15,7 @@ import { encodeCbor, tryDecodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { interruptedError, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
-import { withPosition } from '../../../protocol/core/channels/messages.ts'
+import { type PresenceUpdate, withPosition } from '../../../protocol/core/channels/messages.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { checkCredentials, type Verify } from '../../../protocol/core/identity/credentials.ts'
 import type { Lane } from '../../../protocol/core/link/frames.ts'
@@ -42,17 +42,18 @@ import type { Mark } from '../../../protocol/core/wire/client-frames.ts'
 import { type Rejection, SERVICE_ROOM } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Via } from '../api.ts'
 import { leaseClockMs, nowMs } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
 import { type Endpoint, endpointKey } from '../base/endpoint.ts'
 import { oncePerMicrotask } from '../base/machine-runner.ts'
 import { oncePer } from '../base/once-per.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
+import type { IncomingItem } from '../channels/admit-content.ts'
 import { type ReceivedMessage, readMessage, rejectAndCount } from '../channels/messages.ts'
 import { type Handling, UNACKNOWLEDGED } from '../link/handling.ts'
-import type { LinkSendOptions } from '../link/send-options.ts'
-import type { ClientServices, UpdateCounter } from './client-services.ts'
-import type { MessageGate, VersionedPresence } from './message-gate.ts'
+import { type LinkSendOptions, sendAbortedError } from '../link/send-options.ts'
+import type { ClientServices, ViewServices } from './client-services.ts'
+import type { MemberList } from './members.ts'
 import type { RoomConnection } from './room-connection.ts'
-import { setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** We remember what this many former members have sent, so that the edge cannot repeat it. */
 const FORMER_SENDERS_MAX = 1_000
@@ -78,14 +79,19 @@ const OPENING_OVERHEAD_BYTES = 1_024
 /** A search for a key that fails sooner than this was refused, and is not worth repeating. */
 const LONG_WAIT_MS = 10_000
 
-/** What the transport needs from its room (room-view.ts). */
+export type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
+export type VersionedPresence = Pick<PresenceUpdate, 'version' | 'presence'>
+
+/** What the transport needs from the room's view. room-view.ts describes these members. */
 interface TransportRoom {
   readonly name: string
   readonly connection: RoomConnection
-  readonly gate: MessageGate
-  readonly members: { isReachable(member: KnownMember): boolean }
-  /** False for a member that is blocked or kept out. */
+  readonly members: MemberList
   isVisible(endpoint: Endpoint): boolean
+  admit(item: IncomingItem): void
+  deliverAfterJoin(message: ReceivedMessage): void
+  reportMissedAfterJoin(from: Endpoint): void
+  onPresence(from: Endpoint, update: VersionedPresence, source: 'link' | 'edge'): void
 }
 
 export interface ReceivedRoomMessage extends RoomMessage {
@@ -112,7 +118,7 @@ interface Sender {
 
 export class RoomTransport {
   readonly #room: TransportRoom
-  readonly #client: ClientServices & UpdateCounter
+  readonly #client: ViewServices
   readonly #origin: Origin
   readonly #keys: RoomKeys<KnownMember>
   readonly #outbox: Outbox<KnownMember>
@@ -139,7 +145,7 @@ export class RoomTransport {
   /** The version of our newest presence that the edge has been given. */
   #publishedVersion = 0
 
-  constructor(room: TransportRoom, client: ClientServices & UpdateCounter, stay: number) {
+  constructor(room: TransportRoom, client: ViewServices, stay: number) {
     const { suite, identity, failures } = client.parts
     const { connection } = room
 
@@ -240,7 +246,7 @@ export class RoomTransport {
 
       // It has not returned after a restart, so the edge has lost whatever it logged last.
       if (member.attendance === 'missing' && departure === 'timeout') {
-        this.#reportMissed(sender)
+        this.#room.reportMissedAfterJoin(sender.member)
       }
     }
 
@@ -309,13 +315,13 @@ export class RoomTransport {
       openingBytes: 0,
       lastUnreliable: 0,
       inbox: new Inbox<ReceivedMessage>({
-        deliver: (message) => this.#room.gate.deliverAfterJoin(message),
+        deliver: (message) => this.#room.deliverAfterJoin(message),
         discard: (message, reason) =>
           reason === 'repeat'
             ? message.handling.finish()
             : rejectAndCount(this.#client, message, 'not-in-room'),
         ask: (question) => void this.#sendService(sender.member, question),
-        missed: () => this.#reportMissed(sender),
+        missed: () => this.#room.reportMissedAfterJoin(sender.member),
       }),
     }
 
@@ -336,10 +342,6 @@ export class RoomTransport {
     return seenAtMs >= this.#room.connection.machine.firstSinceMs && this.#room.isVisible(member)
   }
 
-  #reportMissed({ member }: Sender): void {
-    this.#room.gate.reportMissedAfterJoin(member)
-  }
-
   // ---- sending ----------------------------------------------------------------------------------
 
   /** Resolves when the edge or the members have the message, or at once if nobody else is here. */
@@ -351,7 +353,7 @@ export class RoomTransport {
     const { sending, cancel } = this.#outbox.broadcast(message, { priority, timeoutMs }, this.#keys)
     const deadline = Promise.withResolvers<never>()
 
-    const cancelDeadline = setSendDeadline(this.#room.connection, options, (error) => {
+    const cancelDeadline = this.setSendDeadline(options, (error) => {
       deadline.reject(error)
       cancel?.()
     })
@@ -379,6 +381,12 @@ export class RoomTransport {
     return this.#sendByLink(to, 'replies', message, options)
   }
 
+  sendDatagram(to: Endpoint, bytes: Uint8Array): void {
+    const link = this.#client.links.findByEndpoint(to)
+    link?.connect()
+    link?.sendDatagram(bytes)
+  }
+
   /** Sends an unreliable message to a large room. */
   sendUnreliable(message: Uint8Array): void {
     const header = { kind: 'unreliable', version: this.#client.nextUpdateNumber() } as const
@@ -400,6 +408,22 @@ export class RoomTransport {
     this.#sealWithKey('presence', { kind: 'presence', version }, encodeCbor([presence], 'presence'))
       .then(publish)
       .catch(this.#reportFailure)
+  }
+
+  /** Calls `giveUp` when a send times out or is aborted. Returns a function that cancels this. */
+  setSendDeadline(options: TimedOptions, giveUp: (error: WaypostError) => void): () => void {
+    const { timeoutMs, signal } = options
+
+    return setDeadline(options, (reason) => {
+      if (reason === 'aborted') {
+        return giveUp(sendAbortedError(signal))
+      }
+
+      const isJoined = this.#room.connection.machine.state === 'joined'
+      const explanation = isJoined ? '' : ', because the room is offline'
+      const problem = `nobody confirmed the message within ${timeoutMs} ms${explanation}; it may still arrive`
+      giveUp(new WaypostError(reason, problem))
+    })
   }
 
   async #sealWithKey(
@@ -483,7 +507,7 @@ export class RoomTransport {
       if (message.kind === 'presence') {
         handling.finish()
       } else if (position === undefined) {
-        this.#room.gate.deliverAfterJoin(message)
+        this.#room.deliverAfterJoin(message)
       } else if (sender === undefined || handling === UNACKNOWLEDGED) {
         reject('invalid') // Only the link's window keeps a member from filling its inbox.
       } else {
@@ -543,7 +567,7 @@ export class RoomTransport {
     // This is positive if it is from a later stay than the one that we know.
     const compareStays = () => (stay ?? Number.NaN) - (this.#findSender(from)?.origin.stay ?? 0)
 
-    this.#room.gate.admit({
+    this.#room.admit({
       from,
       size,
       waitsForJoinEvent: false,
@@ -560,7 +584,7 @@ export class RoomTransport {
     }
 
     if (fitsRoomPresence(update.presence)) {
-      this.#room.gate.onPresence(from, update, source)
+      this.#room.onPresence(from, update, source)
     } else {
       this.#client.dropped('too-large')
     }
@@ -641,7 +665,7 @@ export class RoomTransport {
       }
 
       if (kind === 'broadcast' && body === undefined && !inbox.has(mark.number)) {
-        this.#reportMissed(sender)
+        this.#room.reportMissedAfterJoin(sender.member)
       }
 
       message = body && this.#readBroadcast(member, body.message, via, handling)
@@ -670,7 +694,7 @@ export class RoomTransport {
 
     if (message !== undefined && version > sender.lastUnreliable) {
       sender.lastUnreliable = version
-      this.#room.gate.deliverAfterJoin(message)
+      this.#room.deliverAfterJoin(message)
     }
   }
 

@@ -1,5 +1,5 @@
-// The streams of one link, which is the connection to one endpoint of a peer. This class runs the
-// streams machine (protocol/core/streams/machine.ts), and passes its effects to the open streams.
+// The streams of one link. This class runs the streams machine (protocol/core/streams/machine.ts),
+// and passes its effects to the open streams.
 //
 // channels/client-streams.ts ends the streams when:
 //

@@ -1,8 +1,5 @@
-// Lets a file transfer watch the endpoint (such as a browser tab) at the other end of its stream.
-// A transfer outlives outages, so this keeps working after the stream and even its link have ended.
-//
-// A *link* is our connection to one endpoint. Its `id` names the peer, and its `connectionId` the
-// endpoint. It has a *relay* while we share a room, or a route through a third peer, with it.
+// Lets a file transfer watch the endpoint at the other end of its stream. A transfer outlives
+// outages, so this keeps working after the stream and even its link have ended.
 
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'

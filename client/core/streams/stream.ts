@@ -15,11 +15,12 @@ import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/b
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
+import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/machine.ts'
 import type { ByteStream } from '../api.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
-import { ReceivingHalf } from './receiving-half.ts'
+import { ByteQueue } from './byte-queue.ts'
 import type { RemoteWatcher } from './remote.ts'
 import {
   abortedError,
@@ -30,7 +31,29 @@ import {
   TIMED_OUT,
   toResetCode,
 } from './reset-codes.ts'
-import { SendingHalf } from './sending-half.ts'
+
+/**
+ * Maximum number of written bytes that the WritableStream holds. That is two messages, so
+ * the second is ready as soon as the first has been sent.
+ */
+const WRITE_AHEAD_BYTES = 128 * 1024
+
+type Bytes = Uint8Array<ArrayBuffer>
+
+type ReadState =
+  /** The peer may send more. */
+  | { readonly kind: 'open' }
+  /** We have all data, but some of it is unread. */
+  | { readonly kind: 'arrived' }
+  /** The application has read everything, or has cancelled. */
+  | { readonly kind: 'done' }
+  | { readonly kind: 'failed'; readonly error: unknown }
+
+type WriteState =
+  | { readonly kind: 'open' }
+  /** The peer has confirmed all data, or the application has aborted. */
+  | { readonly kind: 'done' }
+  | { readonly kind: 'failed'; readonly error: unknown }
 
 /** A stream to a peer. Its label tells the receiver what it is for. */
 export interface WaypostStream extends ByteStream {
@@ -73,11 +96,9 @@ export class PeerStream implements WaypostStream {
   share: Share = 'bulk'
 
   readonly #port: StreamPort
-  readonly #receiving: ReceivingHalf
-  readonly #sending: SendingHalf
   /** Settles when the peer accepts a stream that we have opened, or the stream fails first. */
   readonly #acceptance = Promise.withResolvers<void>()
-  #readable: ReadableStream<Uint8Array<ArrayBuffer>>
+  #readable: ReadableStream<Bytes>
   #room: string | undefined
   /** Undefined unless the application has chosen a timeout. */
   #chosenTimeoutMs: number | undefined
@@ -86,39 +107,52 @@ export class PeerStream implements WaypostStream {
   /** Called when the stream ends, because the caller's signal may outlive many streams. */
   #removeAbortListener: (() => void) | undefined
 
+  #readState: ReadState = { kind: 'open' }
+  #readController!: ReadableStreamDefaultController<Bytes>
+  /** The bytes that have arrived, until the application reads them. */
+  readonly #unread = new ByteQueue()
+  #isReaderWaiting = false
+
+  #writeState: WriteState = { kind: 'open' }
+  #writeController!: WritableStreamDefaultController
+  #copiesWrites = true
+  /** A write that waits for space in the queue, or a close that waits for confirmation. */
+  #waitingWrite: PromiseWithResolvers<void> | undefined
+
   constructor(id: number, peer: PeerId, label: string, port: StreamPort) {
     this.id = id
     this.peer = peer
     this.label = label
     this.#port = port
 
-    this.#receiving = new ReceivingHalf({
-      onRead: (bytes) => port.dispatch({ kind: 'read', stream: id, bytes }),
-      onCancel: (reason) => {
-        port.dispatch({ kind: 'stop', stream: id, code: toResetCode(reason) })
-        this.#releaseIfEnded()
+    this.#readable = new ReadableStream<Bytes>(
+      {
+        start: (controller) => {
+          this.#readController = controller
+        },
+        pull: () => this.#pull(),
+        cancel: (reason) => this.#cancelReading(reason),
       },
-    })
+      // Do not read ahead, because the peer may send more only as the application reads.
+      { highWaterMark: 0 },
+    )
 
-    this.#sending = new SendingHalf({
-      waitForBandwidth: (byteCount) => port.waitForBandwidth(this.share, byteCount),
-      write: (bytes) => port.dispatch({ kind: 'write', stream: id, bytes }),
-      isFull: () => port.isFull(id),
-      end: () => port.dispatch({ kind: 'end', stream: id }),
-      reset: (reason) => {
-        port.dispatch({ kind: 'reset', stream: id, code: toResetCode(reason) })
-        this.#releaseIfEnded()
+    this.writable = new WritableStream<Uint8Array>(
+      {
+        start: (controller) => {
+          this.#writeController = controller
+        },
+        write: (chunk) => this.#write(chunk),
+        close: () => this.#closeWriting(),
+        abort: (reason) => this.#abortWriting(reason),
       },
-      limitWait: (waiting, problem) =>
-        this.#writesTimeOut ? this.failIfStalled(waiting, problem) : waiting,
-    })
+      { highWaterMark: WRITE_AHEAD_BYTES, size: (chunk?: Uint8Array) => chunk?.byteLength ?? 0 },
+    )
 
-    this.#readable = this.#receiving.readable
-    this.writable = this.#sending.writable
     this.#acceptance.promise.catch(() => {}) // The readable and the writable report the error too.
   }
 
-  get readable(): ReadableStream<Uint8Array<ArrayBuffer>> {
+  get readable(): ReadableStream<Bytes> {
     return this.#readable
   }
 
@@ -134,17 +168,14 @@ export class PeerStream implements WaypostStream {
   bindToRoom(room: string, { isFile }: { readonly isFile: boolean }): void {
     this.#room = room
     this.#writesTimeOut = !isFile
-
-    if (isFile) {
-      this.#sending.stopCopyingWrites()
-    }
+    this.#copiesWrites = !isFile
   }
 
   /**
    * Replaces `readable` with a new stream of the bytes that `reader` has not read yet, because
    * `new Response()` refuses a stream that has been read from.
    */
-  renewReadable(reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>): void {
+  renewReadable(reader: ReadableStreamDefaultReader<Bytes>): void {
     this.#readable = new ReadableStream(
       {
         pull: async (controller) => {
@@ -172,7 +203,7 @@ export class PeerStream implements WaypostStream {
 
   /** Why the incoming direction has failed, or undefined if it has not. */
   get readError(): unknown {
-    return this.#receiving.error
+    return this.#readState.kind === 'failed' ? this.#readState.error : undefined
   }
 
   get remote(): RemoteWatcher {
@@ -246,6 +277,10 @@ export class PeerStream implements WaypostStream {
     return this.failIfStalled(this.#acceptance.promise, 'the peer did not answer')
   }
 
+  onAccepted(): void {
+    this.#acceptance.resolve()
+  }
+
   /** Accepts the stream, which guarantees to the peer that the application will receive it. */
   accept(): void {
     this.#port.dispatch({ kind: 'accept', stream: this.id })
@@ -279,52 +314,29 @@ export class PeerStream implements WaypostStream {
 
   discard(error: unknown, code = NO_REASON): void {
     this.abort(error, code)
-    this.#receiving.discard(error)
-  }
 
-  // ---- events of the streams machine ------------------------------------------------------------
-
-  onAccepted(): void {
-    this.#acceptance.resolve()
-  }
-
-  onData(bytes: Uint8Array<ArrayBuffer>): void {
-    this.#receiving.onData(bytes)
-  }
-
-  /** The peer has finished writing. */
-  onEnded(): void {
-    this.#receiving.onEnded()
-    this.#releaseIfEnded()
-  }
-
-  /** There is buffer space again, so a waiting write may finish. */
-  onDrained(): void {
-    this.#sending.onDrained()
-  }
-
-  /** The peer has confirmed all of our data, and its end. */
-  onAcknowledged(): void {
-    this.#sending.onAcknowledged()
-    this.#releaseIfEnded()
+    if (this.#readState.kind === 'arrived') {
+      this.#failReading(error)
+    }
   }
 
   /** Fails the stream on our side only. */
   fail(half: 'sending' | 'receiving' | 'both', error: unknown): void {
     if (half !== 'receiving') {
       this.#acceptance.reject(error)
-      this.#sending.fail(error)
+      this.#failWriting(error)
     }
 
-    if (half !== 'sending') {
-      this.#receiving.fail(error)
+    // Data that has all arrived stays readable, because we have acknowledged it.
+    if (half !== 'sending' && this.#readState.kind === 'open') {
+      this.#failReading(error)
     }
 
     this.#releaseIfEnded()
   }
 
   get #hasEnded(): boolean {
-    return !this.#sending.isOpen && !this.#receiving.isOpen
+    return this.#writeState.kind !== 'open' && this.#readState.kind !== 'open'
   }
 
   #releaseIfEnded(): void {
@@ -333,4 +345,202 @@ export class PeerStream implements WaypostStream {
       this.#port.release(this)
     }
   }
+
+  // ---- reading ----------------------------------------------------------------------------------
+
+  onData(bytes: Bytes): void {
+    if (this.#readState.kind !== 'open') {
+      return
+    }
+
+    if (this.#isReaderWaiting) {
+      this.#passToReader(bytes)
+    } else {
+      this.#unread.push(bytes)
+    }
+  }
+
+  /** The peer has finished writing. The readable closes once everything has been read. */
+  onEnded(): void {
+    if (this.#readState.kind === 'open') {
+      this.#readState = { kind: 'arrived' }
+      this.#closeIfRead()
+    }
+
+    this.#releaseIfEnded()
+  }
+
+  #pull(): void {
+    const bytes = this.#unread.shift()
+    if (bytes === undefined) {
+      this.#isReaderWaiting = true
+    } else {
+      this.#passToReader(bytes)
+    }
+
+    this.#closeIfRead()
+  }
+
+  #passToReader(bytes: Bytes): void {
+    this.#isReaderWaiting = false
+    const { length } = bytes // Read the length first, because the reader may transfer the buffer.
+    this.#readController.enqueue(bytes)
+    this.#port.dispatch({ kind: 'read', stream: this.id, bytes: length })
+  }
+
+  #closeIfRead(): void {
+    if (this.#readState.kind === 'arrived' && this.#unread.isEmpty) {
+      this.#readState = { kind: 'done' }
+      this.#readController.close()
+    }
+  }
+
+  #cancelReading(reason: unknown): void {
+    this.#readState = { kind: 'done' }
+    this.#unread.clear()
+    this.#port.dispatch({ kind: 'stop', stream: this.id, code: toResetCode(reason) })
+    this.#releaseIfEnded()
+  }
+
+  #failReading(error: unknown): void {
+    this.#readState = { kind: 'failed', error }
+    this.#unread.clear()
+    this.#readController.error(error)
+  }
+
+  // ---- writing ----------------------------------------------------------------------------------
+  //
+  // A write waits for the bandwidth limit, if there is one, and then for space in the machine's
+  // queue of unsent bytes.
+
+  #write(chunk: unknown): Promise<void> | undefined {
+    const bytes = toBytes(chunk)
+    if (bytes === undefined) {
+      // Throwing errors the WritableStream without calling `abort`, so we tell the peer ourselves.
+      const error = new TypeError(
+        'a stream takes bytes: a Uint8Array, another view, or an ArrayBuffer',
+      )
+      this.#abortWriting(error)
+      throw error
+    }
+
+    const { length } = bytes
+    const grant = length === 0 ? undefined : this.#port.waitForBandwidth(this.share, length)
+    return grant === undefined ? this.#writeNow(bytes) : this.#writeInPortions(bytes, grant)
+  }
+
+  /** Writes the bytes in the portions that the bandwidth limit grants. */
+  async #writeInPortions(bytes: Uint8Array, firstGrant: Promise<number>): Promise<void> {
+    let grant: Promise<number> | undefined = firstGrant
+    let offset = 0
+
+    while (offset < bytes.length) {
+      const grantedBytes: number = (await grant) ?? bytes.length
+      if (this.#writeState.kind === 'failed') {
+        throw this.#writeState.error
+      }
+
+      const portion = bytes.subarray(offset, offset + grantedBytes)
+      await this.#writeNow(portion)
+      offset += portion.length
+
+      if (offset < bytes.length) {
+        grant = this.#port.waitForBandwidth(this.share, bytes.length - offset)
+      }
+    }
+  }
+
+  /** Returns a promise only if the writer has to wait. */
+  #writeNow(bytes: Uint8Array): Promise<void> | undefined {
+    if (this.#copiesWrites) {
+      this.#writeWithCopiedTail(bytes)
+    } else {
+      this.#queue(bytes)
+    }
+
+    const mustWait = this.#writeState.kind === 'open' && this.#port.isFull(this.id)
+    return mustWait ? this.#waitForPeer('the peer took no more data') : undefined
+  }
+
+  /**
+   * The application may reuse its array once its write has resolved. By then, at most
+   * `STREAM_PENDING_BYTES_MAX` are still queued, so only that many bytes at the end need a copy.
+   */
+  #writeWithCopiedTail(bytes: Uint8Array): void {
+    const tailStart = Math.max(0, bytes.length - STREAM_PENDING_BYTES_MAX)
+    if (tailStart > 0) {
+      this.#queue(bytes.subarray(0, tailStart))
+    }
+
+    this.#queue(bytes.slice(tailStart))
+  }
+
+  /** The machine queues the bytes without copying them. */
+  #queue(bytes: Uint8Array): void {
+    this.#port.dispatch({ kind: 'write', stream: this.id, bytes })
+  }
+
+  #closeWriting(): Promise<void> | undefined {
+    if (this.#writeState.kind !== 'open') {
+      return undefined
+    }
+
+    const acknowledged = this.#waitForPeer('the peer did not take the rest of the data')
+    this.#port.dispatch({ kind: 'end', stream: this.id })
+    return acknowledged
+  }
+
+  #waitForPeer(problem: string): Promise<void> {
+    this.#waitingWrite = Promise.withResolvers()
+    const { promise } = this.#waitingWrite
+    return this.#writesTimeOut ? this.failIfStalled(promise, problem) : promise
+  }
+
+  /** The queue has space again, so a waiting write may finish. */
+  onDrained(): void {
+    this.#waitingWrite?.resolve()
+    this.#waitingWrite = undefined
+  }
+
+  /** The peer has confirmed all of our data, and its end. */
+  onAcknowledged(): void {
+    if (this.#writeState.kind === 'open') {
+      this.#writeState = { kind: 'done' }
+      this.onDrained()
+    }
+
+    this.#releaseIfEnded()
+  }
+
+  #abortWriting(reason: unknown): void {
+    this.#writeState = { kind: 'done' }
+    this.#waitingWrite = undefined
+    this.#port.dispatch({ kind: 'reset', stream: this.id, code: toResetCode(reason) })
+    this.#releaseIfEnded()
+  }
+
+  #failWriting(error: unknown): void {
+    if (this.#writeState.kind === 'open') {
+      this.#writeState = { kind: 'failed', error }
+      this.#waitingWrite?.reject(error)
+      this.#waitingWrite = undefined
+      this.#writeController.error(error)
+    }
+  }
+}
+
+/**
+ * Returns a plain Uint8Array, because `slice` of Node's Buffer does not copy. Returns undefined if
+ * the chunk does not consist of bytes.
+ */
+function toBytes(chunk: unknown): Uint8Array | undefined {
+  if (chunk instanceof ArrayBuffer) {
+    return new Uint8Array(chunk)
+  }
+
+  if (ArrayBuffer.isView(chunk)) {
+    return new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength)
+  }
+
+  return undefined
 }

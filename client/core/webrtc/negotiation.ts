@@ -1,11 +1,13 @@
-// Gets one link its direct connection. This is the host of the negotiation machine
-// (protocol/core/webrtc/negotiation/README.md defines the terms).
+// Gets links their direct connections. Each link has a `Negotiation`, which is the host of the
+// negotiation machine (protocol/core/webrtc/negotiation/README.md defines the terms).
 
+import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
   type NegotiationEffect,
   type NegotiationInput,
   NegotiationMachine,
 } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   encodeSignal,
   type SignalFrame,
@@ -14,15 +16,19 @@ import {
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus } from '../base/status-report.ts'
-import type { DirectConnections } from './direct-connections.ts'
+import type { ClientParts } from '../client-parts.ts'
 import type {
+  Connector,
   DirectCarrier,
+  DirectExtensions,
   DirectLink,
   DirectPath,
   DirectPathHost,
   NegotiationObserver,
   ObservedNegotiation,
 } from './direct-path.ts'
+import { IceServers } from './ice-servers.ts'
+import { BrowserConnector } from './webrtc-path.ts'
 
 export class Negotiation implements ObservedNegotiation {
   readonly link: DirectLink
@@ -217,5 +223,88 @@ export class Negotiation implements ObservedNegotiation {
     } else {
       this.dispatch({ kind: event })
     }
+  }
+}
+
+/** The client's links (link/links.ts). */
+interface LinkTable {
+  readonly all: ReadonlyMap<string, DirectLink>
+  readonly blocked: ReadonlySet<string>
+  readonly directDisabledReason: DeclineReason | undefined
+  readonly listener: { readonly features: { readonly extensions: DirectExtensions } | undefined }
+  isHeld(link: DirectLink): boolean
+  hasStreams(link: DirectLink): boolean
+}
+
+/** What all connections of a client share: their ICE servers, their transport and their limit. */
+export class DirectConnections {
+  readonly servers: IceServers
+  readonly onFailure: (error: unknown) => void
+
+  readonly #links: LinkTable
+  readonly #browserConnector = new BrowserConnector()
+
+  constructor(parts: ClientParts, links: LinkTable) {
+    this.#links = links
+    this.servers = new IceServers(parts)
+    this.onFailure = parts.failures.reporter('using WebRTC')
+
+    try {
+      if (parts.directDisabledReason === undefined) {
+        this.connector.prepare?.(parts.edges.client.closed)
+      }
+    } catch (error) {
+      this.onFailure(error) // A browser refuses if the page has too many connections.
+    }
+  }
+
+  get extensions(): DirectExtensions {
+    return this.#links.listener.features?.extensions ?? {}
+  }
+
+  get connector(): Connector {
+    return this.extensions.connector ?? this.#browserConnector
+  }
+
+  /** Returns why the link may not get a direct connection now, if that is so. */
+  declineReason(link: DirectLink): DeclineReason | undefined {
+    const { directDisabledReason, blocked } = this.#links
+    const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
+
+    // A blocked peer gets the same answer as if we were full, so it does not learn of the block.
+    return directDisabledReason ?? (isFull || blocked.has(link.id) ? 'too-many' : undefined)
+  }
+
+  /** Closes another link's connection, if the limit requires that. */
+  makeRoomFor(link: DirectLink): void {
+    if (this.#isAtLimit(link)) {
+      this.#findReplaceable(link)?.closeDirect()
+    }
+  }
+
+  get #connected(): DirectLink[] {
+    return [...this.#links.all.values()].filter((link) => link.hasDirectConnection)
+  }
+
+  /** A visible link competes only with other visible ones, so that features cannot crowd it out. */
+  #isAtLimit({ isVisible }: DirectLink): boolean {
+    return isVisible
+      ? this.#connected.filter((link) => link.isVisible).length >= this.connector.connectionsMax
+      : this.#connected.length >= (this.extensions.featureLinksMax ?? FEATURE_LINKS_MAX)
+  }
+
+  /**
+   * A member of the application's rooms may take the place of a peer that has left them. A link
+   * with open streams is never chosen, and one that a feature holds only if there is no other.
+   */
+  #findReplaceable({ isVisible, isInAppRoom }: DirectLink): DirectLink | undefined {
+    if (!isVisible || !isInAppRoom) {
+      return undefined
+    }
+
+    const formerMembers = this.#connected.filter(
+      (link) => link.isVisible && !link.isInAppRoom && !this.#links.hasStreams(link),
+    )
+    return formerMembers.find((link) => !this.#links.isHeld(link)) ?? formerMembers[0]
   }
 }

@@ -7,15 +7,19 @@
 // runs on an object, `installGuard` creates that object's guard and wraps its handlers.
 
 import type { RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
-import { getSocketCaller, OBJECT_FULL_STATUS } from '../../../protocol/core/access/socket-caller.ts'
+import {
+  getSocketCaller,
+  OBJECT_FULL_STATUS,
+  type SocketCaller,
+} from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
-import { CompatSockets } from '../../core/compat-sockets.ts'
+import { COMPAT_VERSION, CompatSockets, type CompatState } from '../../core/compat-sockets.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
+import type { SocketStore, Tags } from '../../core/socket-store.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import { answerClose } from '../../core/websocket.ts'
-import { getCallerFromUrl, PartyStore } from './party-store.ts'
 
 const PARTY_LIMITS: SocketLimits = {
   ...SIGNALING_LIMITS,
@@ -198,4 +202,66 @@ export const parties: ObjectFeature = {
       patchPartyClass(binding, partyClass)
     }
   },
+}
+
+/** A WebSocket as partyserver hands it out. */
+interface Connection extends WebSocket {
+  readonly uri: string | null
+}
+
+function getCallerFromUrl(socket: WebSocket): SocketCaller {
+  const { uri } = socket as Connection
+  return uri ? getSocketCaller(uri) : {}
+}
+
+/**
+ * partyserver owns the real tags and attachments of its sockets, so `CompatSockets` keeps ours
+ * here, in memory. After hibernation they are rebuilt from each socket's URL, to which the Worker
+ * has added what it knows about the client.
+ */
+class PartyStore implements SocketStore {
+  readonly #attachments = new Map<WebSocket, unknown>()
+  readonly #tags = new WeakMap<WebSocket, Tags>()
+
+  /** Adds the sockets that the object had when it woke. */
+  load(sockets: Iterable<WebSocket>): void {
+    for (const socket of sockets) {
+      const state: CompatState<never> = {
+        activeAtMs: Date.now(),
+        grant: getCallerFromUrl(socket).grant,
+      }
+      this.#attachments.set(socket, state)
+    }
+  }
+
+  list(): WebSocket[] {
+    return [...this.#attachments.keys()]
+  }
+
+  listTagged(name: string, value: string | number): WebSocket[] {
+    return this.list().filter((socket) => this.readTags(socket)[name] === value)
+  }
+
+  readTags(socket: WebSocket): Tags {
+    let tags = this.#tags.get(socket)
+    if (tags === undefined) {
+      const { address, peer, payer, untilMs, fingerprint } = getCallerFromUrl(socket)
+      tags = { address, peer, payer, untilMs, fingerprint, version: COMPAT_VERSION }
+      this.#tags.set(socket, tags)
+    }
+
+    return tags
+  }
+
+  readAttachment(socket: WebSocket): unknown {
+    return this.#attachments.get(socket) ?? null
+  }
+
+  writeAttachment(socket: WebSocket, attachment: unknown): void {
+    this.#attachments.set(socket, attachment)
+  }
+
+  clearAttachment(socket: WebSocket): void {
+    this.#attachments.delete(socket)
+  }
 }

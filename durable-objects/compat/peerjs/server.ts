@@ -1,6 +1,6 @@
 // One shard of the PeerJS-compatible signaling server. It holds the sockets of the PeerJS ids that
 // hash to it, and forwards signals (offers, answers and ICE candidates) for all other ids to the
-// recipient's shard. reservations.ts keeps a disconnected client's id from being taken.
+// recipient's shard.
 //
 // A signal for an offline peer is queued in that peer's shard. If an offer is not delivered in
 // time, its sender must get an EXPIRE reply. We use no timer for that, because one client could
@@ -17,7 +17,10 @@ import {
   PEERJS_OFFER_TIMEOUT_MS,
   PEERJS_OPEN,
   PEERJS_OWNER_HEADER,
+  PEERJS_QUEUE_LENGTH_MAX,
+  PEERJS_QUEUED_FOR_MS,
   PEERJS_QUEUED_SIGNALS_MAX,
+  PEERJS_RESERVED_MS,
   type PeerjsSignal,
   peerjsShardIndex,
   toPeerjsSignal,
@@ -29,15 +32,12 @@ import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
-import { CompatServer } from '../../core/compat-server.ts'
+import { CompatServer, type ShardBindings, Shards } from '../../core/compat-server.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import { type ShardBindings, Shards } from '../../core/object-calls.ts'
 import type { AcceptResult } from '../../core/socket-object.ts'
 import type { Closure, SocketSettings } from '../../core/sockets.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
-import { Reservations } from './reservations.ts'
-import { SignalQueue } from './signal-queue.ts'
 
 type Delivery = 'sent' | 'queued' | 'dropped'
 
@@ -281,4 +281,136 @@ function refuseTakenId(): Response {
   socket.close(1000, 'the id is taken')
 
   return new Response(null, { status: 101, webSocket: client })
+}
+
+interface Reservation {
+  readonly owner: string
+  /** When the reservation expires. This field is absent while the owner is connected. */
+  readonly untilMs?: number
+}
+
+/**
+ * Reserves the id of a disconnected client, so that an attacker cannot take it after a crash or a
+ * forced close. There is no alarm: `findOwner` sweeps away the expired reservations from time to
+ * time.
+ */
+class Reservations {
+  readonly #kv: SyncKvStorage
+  readonly #isConnected: (id: string) => boolean
+  #sweepAtMs = 0
+
+  constructor(kv: SyncKvStorage, isConnected: (id: string) => boolean) {
+    this.#kv = kv
+    this.#isConnected = isConnected
+  }
+
+  /** Returns whom the id is reserved for, or undefined if it is free. */
+  findOwner(id: string): string | undefined {
+    if (Date.now() >= this.#sweepAtMs) {
+      this.#sweep()
+    }
+
+    const { owner, untilMs = Infinity } = this.#kv.get<Reservation>(id) ?? {}
+    return Date.now() < untilMs ? owner : undefined
+  }
+
+  /**
+   * Reserves an id, without an expiry, while its client is still connected. If the object crashes,
+   * it has no chance to do that when the socket is lost.
+   */
+  reserve(id: string, owner: string): void {
+    this.#kv.put(id, { owner })
+  }
+
+  /** Reserves the id of a client that has been disconnected, so that it has time to return. */
+  reserveBriefly(id: string, owner: string): void {
+    this.#kv.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
+  }
+
+  release(id: string): void {
+    this.#kv.delete(id)
+  }
+
+  /**
+   * Deletes expired reservations, and sets an expiry time on those whose sockets were lost in a
+   * crash.
+   */
+  #sweep(): void {
+    this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
+    for (const [id, { owner, untilMs }] of [...this.#kv.list<Reservation>()]) {
+      const wasLostInCrash = untilMs === undefined && !this.#isConnected(id)
+      if (wasLostInCrash) {
+        this.reserveBriefly(id, owner)
+      } else if (untilMs !== undefined && untilMs <= Date.now()) {
+        this.release(id)
+      }
+    }
+  }
+}
+
+/**
+ * Holds the signals for a shard's offline peers for a few seconds, in case they are just
+ * connecting. It has no timer: expired signals are dropped whenever the queue is used.
+ */
+class SignalQueue {
+  /** Each signal with its expiry time, oldest first. */
+  readonly #signals = new Map<PeerjsSignal, number>()
+  #totalLength = 0
+
+  get size(): number {
+    return this.#signals.size
+  }
+
+  /** Queues a signal, unless the queue is full. */
+  add(signal: PeerjsSignal): 'queued' | 'dropped' {
+    this.#dropExpired()
+
+    const isFull =
+      this.size >= PEERJS_QUEUED_SIGNALS_MAX || this.#totalLength >= PEERJS_QUEUE_LENGTH_MAX
+    if (isFull) {
+      return 'dropped'
+    }
+
+    this.#signals.set(signal, Date.now() + PEERJS_QUEUED_FOR_MS)
+    this.#totalLength += signal.text.length
+    return 'queued'
+  }
+
+  /** Sends the signals that wait for `dst`. A signal stays queued if `send` returns false. */
+  flush(dst: string, send: (text: string) => boolean): void {
+    this.#dropExpired()
+
+    for (const signal of this.#signals.keys()) {
+      if (signal.dst === dst && send(signal.text)) {
+        this.#remove(signal)
+      }
+    }
+  }
+
+  /** Removes the signals from `src` to `dst`, and returns whether there were any. */
+  withdraw(src: string, dst: string): boolean {
+    const signals = [...this.#signals.keys()].filter(
+      (signal) => signal.src === src && signal.dst === dst,
+    )
+    for (const signal of signals) {
+      this.#remove(signal)
+    }
+
+    this.#dropExpired()
+    return signals.length > 0
+  }
+
+  #dropExpired(): void {
+    const nowMs = Date.now()
+    for (const [signal, untilMs] of this.#signals) {
+      if (nowMs >= untilMs) {
+        this.#remove(signal)
+      }
+    }
+  }
+
+  #remove(signal: PeerjsSignal): void {
+    this.#signals.delete(signal)
+    this.#totalLength -= signal.text.length
+  }
 }

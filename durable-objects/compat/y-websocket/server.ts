@@ -1,10 +1,11 @@
-// The server that stores one Yjs document and syncs it with y-websocket clients. Incoming
-// updates are buffered briefly, then stored by stored-y-doc.ts, and only then broadcast. The
-// platform holds back outgoing frames until earlier writes are durable, so a crash loses no update
-// that a client has received.
+// The server that stores one Yjs document and syncs it with y-websocket clients. Incoming updates
+// are buffered briefly, then stored by stored-y-doc.ts, and only then broadcast. The platform holds
+// back outgoing frames until earlier writes are durable, so a crash loses no update that a client
+// has received.
 //
 // The object also relays *awareness*, the short-lived state of each client, such as its cursor. On
-// an *open* edge, which has no access control, expiry.ts decides when an idle document is deleted.
+// an edge without access control, it deletes an idle document, because those of anonymous users
+// would otherwise accumulate.
 
 import {
   type AwarenessClock,
@@ -19,7 +20,7 @@ import {
 } from '../../../protocol/compat/y-websocket/frames.ts'
 import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
-import { KIB, MIB } from '../../../protocol/core/base/units.ts'
+import { DAY_MS, KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
@@ -34,7 +35,6 @@ import type { AcceptResult } from '../../core/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
-import { Expiry } from './expiry.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
 /**
@@ -49,6 +49,12 @@ const BUFFERED_BYTES_MAX = MIB
  * All of these are deleted when the document expires.
  */
 const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const
+
+/**
+ * The storage key for the time of the document's last use, which is updated once a day. A document
+ * without this key never expires.
+ */
+const USED_AT_KEY = 'used-at'
 
 /** A y-websocket client does not reconnect after a close code from 4400 to 4499. */
 const CLOSE_DOCUMENT_FULL = 4413
@@ -76,7 +82,6 @@ type Settings = SocketSettings & ServiceEnv
 
 export class YWebsocketRoom extends CompatServer<Settings> {
   #document = new StoredYDoc(this.ctx.storage)
-  readonly #documentExpiry = new Expiry(this.ctx.storage)
   readonly #budget = new Budget(
     this.env,
     networkOfRoom(this.ctx.id.name ?? ''),
@@ -109,9 +114,9 @@ export class YWebsocketRoom extends CompatServer<Settings> {
     return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
       if (!this.#isOpenEdge(socket)) {
-        this.#documentExpiry.cancel()
+        this.ctx.storage.kv.delete(USED_AT_KEY)
       } else if (!this.#document.isEmpty) {
-        this.#documentExpiry.startOrRenew()
+        this.#startOrRenewExpiry()
       }
 
       this.#requestDifference(socket)
@@ -157,15 +162,43 @@ export class YWebsocketRoom extends CompatServer<Settings> {
     }
   }
 
+  /** Deletes the document if it has expired. If it may expire later, this sets the next alarm. */
   override async alarm(): Promise<void> {
-    const outcome = this.#documentExpiry.handleAlarm({ hasClients: this.sockets.all.size > 0 })
-    if (outcome === 'kept') {
+    const { storage } = this.ctx
+    const hasClients = this.sockets.all.size > 0
+    const usedAtMs = storage.kv.get<number>(USED_AT_KEY)
+    if (usedAtMs === undefined) {
+      return
+    }
+
+    if (hasClients) {
+      return this.#recordUse()
+    }
+
+    // The last client may have left up to a day after the recorded use.
+    const dueAtMs = usedAtMs + (IDLE_DAYS + 1) * DAY_MS
+    if (dueAtMs > Date.now()) {
+      void storage.setAlarm(dueAtMs)
       return
     }
 
     // This drops the copy in memory. The new instance reads nothing until it is first used.
-    this.#document = new StoredYDoc(this.ctx.storage)
-    await deleteEverything(this.ctx.storage)
+    this.#document = new StoredYDoc(storage)
+    await deleteEverything(storage)
+  }
+
+  /** Makes the document expire, or records another use if the last one was a day ago or more. */
+  #startOrRenewExpiry(): void {
+    const usedAtMs = this.ctx.storage.kv.get<number>(USED_AT_KEY)
+    if (usedAtMs === undefined || Date.now() - usedAtMs >= DAY_MS) {
+      this.#recordUse()
+    }
+  }
+
+  /** Records a use, and sets an alarm for tomorrow to check whether a client is still connected. */
+  #recordUse(): void {
+    this.ctx.storage.kv.put(USED_AT_KEY, Date.now())
+    void this.ctx.storage.setAlarm(Date.now() + DAY_MS)
   }
 
   /** Only an edge with access control limits how long a socket may stay (`untilMs`). */
@@ -250,7 +283,7 @@ export class YWebsocketRoom extends CompatServer<Settings> {
 
     if (applied.change !== undefined) {
       if (isOpenEdge && isNew) {
-        this.#documentExpiry.startOrRenew()
+        this.#startOrRenewExpiry()
       }
 
       // The sender receives the change too, because Yjs may have removed redundant formatting.

@@ -5,7 +5,6 @@ import { deflateRawSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { getOpenRoom } from '../../../client/core/room/open-room.ts'
-import { RoomSender } from '../../../client/core/room/room-sender.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -101,7 +100,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
       [ada.name, 'log', new Uint8Array(16), hostile, undefined, true],
       'message',
     )
-    const sending = new RoomSender(getOpenRoom(ada, 'test')).send(bytes, { to })
+    const sending = getOpenRoom(ada, 'test').send(bytes, { to })
     expect(await codeOf(sending)).toBe('declined')
   }
 

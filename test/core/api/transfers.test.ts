@@ -4,10 +4,9 @@
 import { hash } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
-import { Download, sendRequest } from '../../../client/core/channels/files/download.ts'
 import { RANGE_BYTES_MAX } from '../../../client/core/channels/files/offer.ts'
 import { PartialFile } from '../../../client/core/channels/files/partial-file.ts'
-import { Downloads } from '../../../client/core/channels/files/receive.ts'
+import { Download, Downloads, sendRequest } from '../../../client/core/channels/files/receive.ts'
 import { sendFile } from '../../../client/core/channels/files/send.ts'
 import {
   type IncomingStream,

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
+import { addressSlot } from '../../../protocol/core/room/server/member.ts'
 import {
   allSettled,
   createJoinFrame,

@@ -7,7 +7,7 @@
 // state is `joined` until the socket is lost.
 //
 // The room has no timers, so members send it *sweeps*: frames that prompt it to remove those that
-// are gone (sweeps.ts).
+// are gone.
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
@@ -29,7 +29,7 @@ import {
 } from '../../wire/frame-registry.ts'
 import type { WelcomeFrame } from '../../wire/frames.ts'
 import { WIRE_VERSION } from '../../wire/join-request.ts'
-import { AWAITED_MAX, LOG_RETENTION_MS, READ_REPORT_BYTES } from '../server/limits.ts'
+import { AWAITED_MAX, LOG_RETENTION_MS, READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
 import type {
   EndReason,
@@ -37,11 +37,8 @@ import type {
   RoomClientEffect,
   RoomClientInput,
 } from './host-interface.ts'
-import { RecentSenders } from './recent-senders.ts'
 import { Roster } from './roster.ts'
-import { SendQueue } from './send-queue.ts'
-import { FINAL_MESSAGES, SendWindow } from './send-window.ts'
-import { doesEveryoneSweep, isOurTurnToSweep } from './sweeps.ts'
+import { FINAL_MESSAGES, SendQueue, SendWindow } from './send-queue.ts'
 
 export type {
   EndReason,
@@ -72,6 +69,8 @@ const INTERRUPTED_JOINS_MAX = 2
  * cost of receiving a message.
  */
 const REPLY_WINDOW_MS = 100
+/** A member counts as an active sender for this long after its last frame. */
+const ACTIVE_SENDER_MS = 2_000
 
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster: Roster
@@ -79,7 +78,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
   readonly #clock = new EdgeClock()
-  readonly #recentSenders = new RecentSenders()
+  /** When each address last sent metadata or an unreliable broadcast, oldest first. */
+  readonly #recentSenders = new Map<number, number>()
   /** Limits how many messages are unconfirmed. A pong confirms all that we sent before its ping. */
   #sendWindow = new SendWindow()
   #hello = NO_BYTES as Uint8Array
@@ -145,9 +145,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return this.#clock.read(nowMs)
   }
 
-  /** The number of other members that have recently sent metadata or unreliable broadcasts. */
+  /**
+   * Counts the other members that have recently sent metadata or unreliable broadcasts, and so
+   * share the room's capacity. Every member receives all such frames, so the edge need not tell us.
+   */
   activeSenders(nowMs: number): number {
-    return this.#recentSenders.count(nowMs)
+    this.#forgetQuietSenders(nowMs)
+    return this.#recentSenders.size
   }
 
   canReach(connectionId: string): boolean {
@@ -273,7 +277,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   //
   // `ReconnectingSocket` decides when to connect and when to give up, and calls these methods.
 
-  /** `pass` is the ticket that the edge requires for a socket. */
   #connect(socket: number, pass: string): void {
     this.#framesBeforeEntering = []
     this.#sendWindow = new SendWindow()
@@ -344,9 +347,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The send window cannot tell pongs apart, so only one ping may be unanswered at a time. A
     // sweep has its own answer, so we always use one while we are waiting for a pong.
     const shouldSweep =
-      isOurTurnToSweep(this.roster, this.#config.random) ||
-      this.#sendWindow.awaitsPong ||
-      this.#needsClockSync
+      this.#isOurTurnToSweep() || this.#sendWindow.awaitsPong || this.#needsClockSync
     if (!shouldSweep) {
       return false
     }
@@ -356,6 +357,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
 
     return true
+  }
+
+  /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
+  #isOurTurnToSweep(): boolean {
+    const hasOtherMembers = this.roster.size > 0
+    const countIncludingUs = this.roster.presentCount + 1
+    return hasOtherMembers && this.#config.random() * countIncludingUs <= SWEEPERS
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -422,7 +430,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'metadata':
         // Every newcomer publishes its presence once, which does not make it an active sender.
         if (this.roster.at(frame.address)?.metadata.length) {
-          this.#recentSenders.record(frame.address, nowMs)
+          this.#recordSender(frame.address, nowMs)
         }
 
         return this.#emitEvents(this.roster.setMetadata(frame.address, frame.metadata))
@@ -431,7 +439,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#emitEvents(this.roster.receive(frame))
 
       case 'broadcast':
-        this.#recentSenders.record(frame.address, nowMs)
+        this.#recordSender(frame.address, nowMs)
         return this.#emitEvents(this.roster.receive(frame))
 
       case 'logged':
@@ -471,6 +479,22 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
+    }
+  }
+
+  #recordSender(address: number, nowMs: number): void {
+    this.#recentSenders.delete(address)
+    this.#recentSenders.set(address, nowMs)
+    this.#forgetQuietSenders(nowMs)
+  }
+
+  #forgetQuietSenders(nowMs: number): void {
+    for (const [address, sentAtMs] of this.#recentSenders) {
+      if (nowMs - sentAtMs < ACTIVE_SENDER_MS) {
+        return
+      }
+
+      this.#recentSenders.delete(address)
     }
   }
 
@@ -620,7 +644,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
     // a little early when we are sending anyway. The socket counts it as its next ping.
     const isSending = this.#sendAtMs <= nowMs
-    if (isSending && doesEveryoneSweep(this.roster) && this.#socket.isPingNear(nowMs)) {
+    const doesEveryoneSweep = this.roster.presentCount < SWEEPERS
+    if (isSending && doesEveryoneSweep && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.onPinged(nowMs)
     }

@@ -2,13 +2,13 @@
 // first, and unreliable ones last.
 //
 // The queue stays within the room's rate limits. The room therefore refuses nothing, unless the
-// network delivers several seconds' worth of messages at once. The send window (send-window.ts)
-// limits the size of such a backlog.
+// network delivers several seconds' worth of messages at once. `SendWindow` limits the size of
+// such a backlog.
 //
 // The room has two limits: one for bytes, and one for *tokens*, which price each message by the
-// work that it causes (../prices.ts). A frame that goes to everyone costs more tokens the more
-// members there are. One that they all must read, such as an append to the room's log, also counts
-// several times its size.
+// work that it causes (../server/limits.ts). A frame that goes to everyone costs more tokens the
+// more members there are. One that they all must read, such as an append to the room's log, also
+// counts several times its size.
 
 import { Queue } from '../../base/queue.ts'
 import { FULL_BUCKET, take as previewCharge, type Rate } from '../../base/token-bucket.ts'
@@ -21,8 +21,7 @@ import {
   packMessages,
 } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
-import { extraByteCost, extraTokenCost } from '../prices.ts'
-import { TOKEN_COST } from '../server/limits.ts'
+import { extraByteCost, extraTokenCost, TOKEN_COST } from '../server/limits.ts'
 
 /**
  * Maximum memory of the queued reliable frames. Further relayed frames are dropped, and their links
@@ -276,4 +275,68 @@ function memoryBytes(frame: Uint8Array): number {
  */
 function withSafetyMargins({ perSecond, burst }: Rate): Rate {
   return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }
+}
+
+// ---- the send window ----------------------------------------------------------------------------
+//
+// Limits the number of messages that are on their way to the room.
+//
+// The send queue paces messages as they leave, but the room counts them as they arrive. On a slow
+// uplink, small messages pile up behind large ones and then arrive all at once, which looks like
+// flooding. The pile is mostly in buffers that a page cannot see, so we measure it with pings: a
+// pong confirms that everything before its ping has arrived. While the window is full, frames wait
+// in the send queue, which later packs them into a few batches.
+//
+// This relies on the platform answering every ping on an open socket. A lost pong would keep the
+// window closed for as long as the socket lives.
+
+/**
+ * The most messages that may be unconfirmed. This is below the number of refusals that the room
+ * tolerates (`REFUSAL_RATE.burst`), so the socket stays open even if it refuses a whole window.
+ */
+export const WINDOW_MESSAGES = 200
+/**
+ * A client that is leaving cannot wait for a pong, so it may send this many further messages. The
+ * sum is still below `REFUSAL_RATE.burst`.
+ */
+export const FINAL_MESSAGES = 40
+
+export class SendWindow {
+  /** The messages that we have sent and that no pong has confirmed. */
+  #unconfirmedCount = 0
+  /**
+   * The number of messages that the next pong confirms. Pongs all look alike, so only one ping may
+   * be unanswered at a time.
+   */
+  #confirmedByNextPong: number | undefined
+
+  /** The number of messages that may be sent now. */
+  get available(): number {
+    return WINDOW_MESSAGES - this.#unconfirmedCount
+  }
+
+  get awaitsPong(): boolean {
+    return this.#confirmedByNextPong !== undefined
+  }
+
+  /**
+   * We ping when the window is half full, so that on a healthy connection the pong arrives before
+   * the sender has to wait.
+   */
+  get needsPing(): boolean {
+    return !this.awaitsPong && this.#unconfirmedCount >= WINDOW_MESSAGES / 2
+  }
+
+  onSent(): void {
+    this.#unconfirmedCount++
+  }
+
+  onPinged(): void {
+    this.#confirmedByNextPong = this.#unconfirmedCount
+  }
+
+  onPong(): void {
+    this.#unconfirmedCount -= this.#confirmedByNextPong ?? 0
+    this.#confirmedByNextPong = undefined
+  }
 }

@@ -3,6 +3,8 @@
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
+import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
+import { FRAME, SESSION_BYTES } from '../../wire/frame-registry.ts'
 
 // ---- size ---------------------------------------------------------------------------------------
 
@@ -181,6 +183,35 @@ export const TOKEN_COST = {
   /** The cost of a new ticket for opening sockets, which takes a few HMACs. Needed once an hour. */
   pass: 20,
 } as const
+
+// The room enforces these costs, and clients use the same functions to stay within the limits.
+
+/** The tokens that a frame costs on top of the message that carries it. */
+export function extraTokenCost(frame: Uint8Array, memberCount: () => number): number {
+  switch (frame[0]) {
+    case FRAME.append:
+    case FRAME.broadcast:
+    case FRAME.metadata:
+    case FRAME.sweep:
+      return TOKEN_COST.delivery * memberCount()
+
+    case FRAME.awaiting:
+      // Each endpoint that the frame lists costs as much as one delivery.
+      return (TOKEN_COST.delivery * frame.length) / (PEER_ID_BYTES + SESSION_BYTES)
+
+    case FRAME.passWanted:
+      return TOKEN_COST.pass
+
+    default:
+      return 0
+  }
+}
+
+/** The bandwidth that a frame costs on top of its length. */
+export function extraByteCost(frame: Uint8Array): number {
+  const isReadByAll = frame[0] === FRAME.append || frame[0] === FRAME.metadata
+  return isReadByAll ? (APPEND_BYTE_FACTOR - 1) * frame.length : 0
+}
 
 /**
  * How many rate-limited messages we tolerate before closing the socket as `flooding`. Clients know

@@ -31,7 +31,6 @@ import {
 } from '../../wire/frame-registry.ts'
 import { encode, type Frame, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
-import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   IpAllowance,
@@ -43,6 +42,8 @@ import type {
 import {
   APPEND_BYTES_MAX,
   CREDENTIALS_BYTES_MAX,
+  extraByteCost,
+  extraTokenCost,
   HELLO_BYTES_MAX,
   METADATA_BYTES_MAX,
   PROBE_INTERVAL_MS,

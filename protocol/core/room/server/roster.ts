@@ -12,7 +12,6 @@ import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { type MemberState, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type Mark, type RosterMember } from '../../wire/frames.ts'
-import { addressSlot, memberAddress } from '../../wire/member-address.ts'
 import { createOwnEntry } from '../origin.ts'
 import { Awaited } from './awaited.ts'
 import type { RoomConfig } from './config.ts'
@@ -36,11 +35,13 @@ import {
   WHOLE_TAIL_ROWS_MAX,
 } from './limits.ts'
 import {
+  addressSlot,
   type Endpoint,
   FRESH_SOCKET,
   isSameEndpoint,
   loggedBytes,
   type Member,
+  memberAddress,
   newMember,
   packMember,
 } from './member.ts'

@@ -12,7 +12,7 @@ import {
 } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { EdgeClock } from '../../../../protocol/core/room/client/edge-clock.ts'
-import { WINDOW_MESSAGES } from '../../../../protocol/core/room/client/send-window.ts'
+import { WINDOW_MESSAGES } from '../../../../protocol/core/room/client/send-queue.ts'
 import {
   KEEP_ALIVE_MS,
   READ_REPORT_BYTES,
