@@ -176,7 +176,7 @@ class Journey {
 
   /**
    * Only one client joins for now. A room with more members never hibernates, because they keep
-   * asking it to look for those that are gone (protocol/core/room/client/sweeps.ts).
+   * asking it to look for those that are gone (protocol/core/room/server/README.md).
    */
   async joinRoom(): Promise<Result> {
     const resident = await this.#connect()

@@ -60,9 +60,8 @@ export { watchNetwork } from './base/page-events.ts'
 
 // Carrying the application's messages over another transport.
 export { Channels } from './channels/channels.ts'
-export { NO_ROOM } from './channels/messages.ts'
+export { NO_ROOM, runSchema, type SchemaResult } from './channels/messages.ts'
 export { distinctRecipients, sendToEach } from './channels/recipients.ts'
-export { runSchema, type SchemaResult } from './channels/messages.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'

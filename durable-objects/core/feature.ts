@@ -1,10 +1,6 @@
 // The interface between Durable Objects and features, which are the optional parts of the edge,
 // such as the blacklist and monitoring. A feature implements `ObjectFeature`, whose hooks the
 // objects call. `durable-objects/features.ts` lists the features.
-//
-// If the edge has access control, each socket has a *lease*, which says what its user may do and
-// until when. It may also have a *grant*, which identifies the user's token so that it can be
-// revoked.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'

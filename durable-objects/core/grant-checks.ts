@@ -1,7 +1,6 @@
-// Checks whether the token that admitted a socket has been revoked. A *grant* is the record that
-// identifies that token and its user. The sockets of each object pass grants to this class, which
-// asks the feature that can revoke tokens. The same call registers this object with that feature,
-// so that the object is notified of the user's next revocation.
+// Checks whether the token that admitted a socket has been revoked. The sockets of each object pass
+// grants to this class, which asks the feature that can revoke tokens. The same call registers this
+// object with that feature, so that the object is notified of the user's next revocation.
 //
 // To keep joins fast, an object accepts the socket first and checks afterwards. No revocation is
 // missed: one that happens before the check determines its result, and one that happens after the

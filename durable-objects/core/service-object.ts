@@ -1,7 +1,7 @@
-// The one Durable Object class behind all services. A *service* is a plain class with its own
-// storage, such as the audit log. The object's name says which service it hosts, and `run` forwards
-// calls to that service. Features list their services in `ObjectFeature.services`, and
-// protocol/core/edge/service-object.ts explains how callers reach them.
+// The one Durable Object class behind all services. The object's name says which service it hosts,
+// and `run` forwards calls to that service. Features list their services in
+// `ObjectFeature.services`, and protocol/core/edge/service-object.ts explains how callers reach
+// them.
 
 import { SECRET_LENGTH_MIN } from '../../protocol/core/admission/keys.ts'
 import type { PassSecretService } from '../../protocol/core/admission/pass-secret.ts'

@@ -1,8 +1,8 @@
 // The `budget` service, which limits how much each network writes to storage. Before an object
-// writes on behalf of a client, it calls `draw` to charge that client's account, the *payer*. The
-// accounting is done by a ledger in protocol/core/edge/budget/machine.ts, and this class stores one
-// for each network. The platform delays each response until earlier writes are durable, so no
-// approved charge is lost in a restart.
+// writes on behalf of a client, it calls `draw` to charge that client's account. The accounting is
+// done by a ledger in protocol/core/edge/budget/machine.ts, and this class stores one for each
+// network. The platform delays each response until earlier writes are durable, so no approved
+// charge is lost in a restart.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'

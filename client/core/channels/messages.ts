@@ -92,18 +92,13 @@ interface DropCounter {
   dropped(reason: DropReason): void
 }
 
-/** Counts a rejected message for `status()`. */
-export function countRejection(counter: DropCounter, reason: Rejection): void {
-  counter.dropped(DROP_REASONS[reason])
-}
-
 /** Counts the message as dropped, and makes the sender's call fail. */
 export function rejectAndCount(
   counter: DropCounter,
   { handling }: Pick<ReceivedMessage, 'handling'>,
   reason: Rejection,
 ): void {
-  countRejection(counter, reason)
+  counter.dropped(DROP_REASONS[reason])
   handling.reject(reason)
 }
 

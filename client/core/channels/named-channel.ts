@@ -51,7 +51,7 @@ interface ChannelCalls {
   sendFile(file: Blob, options?: RoomFileOptions & Recipients): Promise<FileResult[] | undefined>
 }
 
-export interface ChannelApi<From> extends ChannelCalls {
+interface ChannelApi<From> extends ChannelCalls {
   readonly on: On<ChannelEvents<unknown, unknown, From>>
 }
 

@@ -1,7 +1,7 @@
 // Defines `Handling`, which accompanies each received message. Through it, the code that delivers
-// the message reports two things to the transport, such as a link or mail. The first is the
-// *verdict*: whether the message is accepted or rejected. The second is that the message is
-// *finished*, so that it no longer counts against what the sender may have in flight.
+// the message reports two things to the transport, such as a link or mail. The first is its
+// verdict. The second is that the message is *finished*, so that it no longer counts against what
+// the sender may have in flight.
 
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 

@@ -1,7 +1,7 @@
-// One shard of a network's WebTorrent tracker. A *swarm* is the set of clients that have announced
-// the same info hash. Each shard has two roles: it holds some of the clients' sockets, and it owns
-// the swarms whose info hashes map to it. A request goes from the socket's shard to the swarm's
-// owner (`handle`), and frames for a client go back to the shard with its socket (`deliver`).
+// One shard of a network's WebTorrent tracker. Each shard has two roles: it holds some of the
+// clients' sockets, and it owns the swarms whose info hashes map to it. A request goes from the
+// socket's shard to the swarm's owner (`handle`), and frames for a client go back to the shard with
+// its socket (`deliver`).
 //
 // Nothing is written to storage, because each swarm membership is saved with its socket. After
 // hibernation, a shard rebuilds its swarms by asking all shards for their members
@@ -12,7 +12,6 @@ import {
   TRACKER_SHARDS,
   TRACKER_SWARMS_MAX,
 } from '../../../protocol/compat/tracker/limits.ts'
-import { type Membership, updateMembership } from '../../../protocol/compat/tracker/membership.ts'
 import {
   type Announce,
   type Answer,
@@ -21,10 +20,12 @@ import {
   parseTrackerRequest,
 } from '../../../protocol/compat/tracker/requests.ts'
 import {
+  type Membership,
   type SocketId,
   type SwarmCounts,
   type SwarmRequest,
   Swarms,
+  updateMembership,
 } from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'

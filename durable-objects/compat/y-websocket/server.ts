@@ -3,9 +3,8 @@
 // back outgoing frames until earlier writes are durable, so a crash loses no update that a client
 // has received.
 //
-// The object also relays *awareness*, the short-lived state of each client, such as its cursor. On
-// an edge without access control, it deletes an idle document, because those of anonymous users
-// would otherwise accumulate.
+// The object also relays its clients' awareness. On an edge without access control, it deletes an
+// idle document, because those of anonymous users would otherwise accumulate.
 
 import {
   type AwarenessClock,
@@ -94,8 +93,7 @@ export class YWebsocketRoom extends CompatServer<Settings> {
   #writeTimer: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
   /**
-   * An awareness *clock* counts the changes to a client's state. We save the clocks as each
-   * socket's data, so that they survive hibernation.
+   * We save the awareness clocks as each socket's data, so that they survive hibernation.
    */
   readonly sockets = new CompatSockets<readonly AwarenessClock[]>(this.ctx, this.env, {
     binding: COMPAT_BINDING,

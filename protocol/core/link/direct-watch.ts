@@ -6,7 +6,6 @@
 
 import { NEVER } from '../base/units.ts'
 import { type LinkSettings, PATH_PING_MS } from './limits.ts'
-import { smoothed } from './round-trip.ts'
 
 const UNANSWERED_PINGS_MAX = 3
 
@@ -97,4 +96,12 @@ export class DirectWatch {
       this.roundTripMs = smoothed(this.roundTripMs, Math.min(roundTripMs, plausibleMs))
     }
   }
+}
+
+/**
+ * An exponential moving average of round-trip times. Each new sample has a weight of one quarter,
+ * so a few slow initial samples soon stop affecting the average.
+ */
+export function smoothed(known: number | undefined, sample: number): number {
+  return known === undefined ? sample : known + (sample - known) / 4
 }

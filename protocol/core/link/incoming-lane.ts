@@ -1,6 +1,6 @@
 // The receiving half of a lane. It puts fragments in order, drops repeats, and joins them into
-// messages. A message is *settled* when its receiver has accepted or rejected it, and only then is
-// it acknowledged. It counts against the sender's window until it has been read.
+// messages. A message is acknowledged only once it is settled. It counts against the sender's
+// window until it has been read.
 
 import { concat } from '../base/bytes.ts'
 import type { PathName } from '../base/traffic.ts'

@@ -7,7 +7,7 @@
 
 import type { PathName } from '../base/traffic.ts'
 import { KIB } from '../base/units.ts'
-import { smoothed } from './round-trip.ts'
+import { smoothed } from './direct-watch.ts'
 
 /** An interval yields a bandwidth sample only if this many bytes were unacknowledged at once. */
 const BACKLOG_BYTES = 64 * KIB

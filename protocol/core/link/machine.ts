@@ -23,13 +23,12 @@ import type { Priority } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import { KIB, NEVER } from '../base/units.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
-import { DirectWatch } from './direct-watch.ts'
+import { DirectWatch, smoothed } from './direct-watch.ts'
 import { type CarrierChannel, LANES, type Lane, PACKET, PART, type Part } from './frames.ts'
 import { IncomingLane, type IncomingMessage } from './incoming-lane.ts'
 import { type LinkSettings, MAIN_CONNECTION, PACKET_BYTES_MAX } from './limits.ts'
 import type { LinkQuality } from './link-meter.ts'
 import { OutgoingLane, type OutgoingMessage, type OutgoingPart } from './outgoing-lane.ts'
-import { smoothed } from './round-trip.ts'
 
 /** The waits between requests for keys. A link with nothing to send stops after a few. */
 const KEYS_RETRY_MIN_MS = 2_000

@@ -4,7 +4,7 @@
 // is the time at which the edge accepted its socket, and the lowest term wins. The edge makes each
 // term higher than all that it knows of, so members agree on the host without exchanging a message,
 // and one that reconnects returns as the newest. The choice is made in each client
-// (client/core/room/host-tracker.ts), because a client may hide members that the edge lists.
+// (client/core/room/members.ts), because a client may hide members that the edge lists.
 //
 // The edge takes 30 seconds to notice a stalled socket, whereas its member notices within a few. So
 // that member *resigns* its term over its direct links, and need not be waited for.

@@ -5,8 +5,6 @@
 // offers a signed pass request instead. The Worker checks that the pass belongs to the peer in the
 // frame. It then forwards the frame to the room, in a header that only the Worker can set, so the
 // room never has to trust the client.
-//
-// A *pass* is the ticket that the edge issues to a peer, and that opens sockets until it expires.
 
 import { fromBase64url } from '../base/encoding.ts'
 import {

@@ -1,9 +1,7 @@
 // Defines the frames with which two peers run byte streams over a link. They travel on the link's
-// *streams lane*, which is reliable and ordered. Many frames share one message, so unlike the
+// `streams` lane, which is reliable and ordered. Many frames share one message, so unlike the
 // frames on a socket, each stream frame encodes its own length. This code is loaded only when
 // streams are used.
-//
-// Each side has a random *instance number*, which changes when it restarts and loses its streams.
 
 import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'

@@ -1,8 +1,8 @@
 // The inputs and effects of the machine that multiplexes the byte streams of a link (machine.ts).
 //
-// The machine's *host* (client/core/streams/link-streams.ts) passes on the application's calls, and
-// carries the machine's messages over the link's *streams lane*, which is reliable and ordered. A
-// stream is identified by its number, and has a sending and a receiving half that end separately.
+// The machine's host (client/core/streams/link-streams.ts) passes on the application's calls, and
+// carries the machine's messages over the link's `streams` lane. A stream is identified by its
+// number, and has a sending and a receiving half that end separately.
 
 import type { DropReason } from '../base/drops.ts'
 import type { PathName } from '../base/traffic.ts'

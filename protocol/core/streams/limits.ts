@@ -1,6 +1,5 @@
-// Limits on the streams of one link. A link has several *lanes*, each an ordered queue of messages,
-// and all streams share one of them. A stream's *window* is the number of unread bytes that its
-// receiver is willing to hold. It starts at 8 KiB, and grows if the application keeps reading.
+// Limits on the streams of one link. A stream's window starts at 8 KiB, and grows if the
+// application keeps reading.
 
 import { KIB, MIB } from '../base/units.ts'
 import { FRAGMENT_BYTES_MAX, LINK_WINDOW_BYTES } from '../link/limits.ts'

@@ -1,15 +1,15 @@
-// Multiplexes the byte streams of one link over its `streams` *lane*, one of the link's reliable
-// and ordered message sequences. This machine adds flow control per stream and fair scheduling
-// between streams, much as QUIC does. client/core/streams/link-streams.ts feeds it the
-// application's calls and the peer's messages, and performs its effects.
+// Multiplexes the byte streams of one link over its `streams` lane. This machine adds flow control
+// per stream and fair scheduling between streams, much as QUIC does.
+// client/core/streams/link-streams.ts feeds it the application's calls and the peer's messages, and
+// performs its effects.
 //
 // One side opens a stream, and the other accepts or refuses it. Each direction then carries data
 // until its writer sends `end` and its reader answers `confirm`, or until either aborts it.
 //
-// Each side has a random *instance number*. When the peer's number changes, we know that the peer
-// has restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts
-// numbers the streams, message-builder.ts decides what goes into each message, pacer.ts how much
-// may be in flight, and extra-connections.ts on how many connections.
+// When the peer's instance number changes, we know that the peer has restarted and lost its
+// streams. stream.ts holds the state of one stream, stream-table.ts numbers the streams,
+// message-builder.ts decides what goes into each message, pacer.ts how much may be in flight, and
+// extra-connections.ts on how many connections.
 //
 // A message names the instances of its sender and its receiver. While we are unsure of the peer's
 // number, we address our messages to `ANY_INSTANCE`.

@@ -2,8 +2,8 @@
 // streams in round-robin order. In each turn, a stream may send as many bytes as fit into one
 // message, so the bandwidth is shared equally. Idle streams are not in the rotation.
 //
-// The *streams lane* is the ordered part of a link that all streams share. Each message begins with
-// the *instance numbers* of both sides, by which they notice each other's restarts.
+// Each message begins with the instance numbers of both sides, by which they notice each other's
+// restarts.
 //
 // A stream's `pendingBytes` wait to be sent, and its `sendableBytes` are the part that the peer
 // has room for. A stream is *full* when so much is pending that its writer should pause.

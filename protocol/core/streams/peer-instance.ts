@@ -1,6 +1,5 @@
-// What we know about the peer's *instance number*. Each side of a link chooses such a number at
-// random, and puts it into every message. A new number means that the peer has restarted, and has
-// lost its streams.
+// What we know about the peer's instance number, which is in each of its messages. A new number
+// means that the peer has restarted, and has lost its streams.
 
 /** In place of the receiver's number, this addresses whichever instance gets the message. */
 export const ANY_INSTANCE = 0

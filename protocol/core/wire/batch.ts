@@ -64,10 +64,6 @@ export function trySplitFrames(message: Uint8Array): readonly Uint8Array[] | und
   return unlessMalformed(() => splitFrames(message))
 }
 
-/** A frame as a list of byte arrays that have not been concatenated yet. */
-export type Pieces = readonly Uint8Array[]
-type EncodedFrame = Uint8Array | Pieces
-
 /**
  * Packs the frames, in order, into as few messages as possible. A frame that is alone in its
  * message is not copied.
@@ -77,11 +73,11 @@ export function packMessages(frames: readonly Uint8Array[]): Uint8Array[] {
   let start = 0
 
   while (start < frames.length) {
-    const { end, bytes } = measureBatch(frames, start, MESSAGE_BYTES_MAX)
+    const { end, bytes } = measureBatch(frames, start)
     if (end - start === 1) {
       messages.push(frames[start] as Uint8Array)
     } else {
-      messages.push(writeMessage(frames, start, end, new Uint8Array(bytes)))
+      messages.push(writeBatch(frames.slice(start, end), bytes))
     }
 
     start = end
@@ -91,32 +87,17 @@ export function packMessages(frames: readonly Uint8Array[]): Uint8Array[] {
 }
 
 /**
- * Packs the leading frames into a single message. It takes as many frames as fit into `bytesMax`,
- * but at least one. `allocate` provides the buffer. It is asked for the size of a batch, of which
- * a single frame uses all but three bytes.
- */
-export function packLeadingFrames(
-  frames: readonly Pieces[],
-  bytesMax: number,
-  allocate: (bytes: number) => Uint8Array<ArrayBuffer>,
-): { readonly message: Uint8Array; readonly count: number } {
-  const { end, bytes } = measureBatch(frames, 0, bytesMax)
-  const message = writeMessage(frames, 0, end, allocate(bytes))
-  return { message, count: end }
-}
-
-/**
  * Finds the frames that fit into one message, beginning at `start`. Returns the index after the
  * last frame that fits, and the length of a batch of these frames.
  */
-function measureBatch(frames: readonly EncodedFrame[], start: number, bytesMax: number) {
+function measureBatch(frames: readonly Uint8Array[], start: number) {
   let end = start
   let bytes = 1 // The batch's type.
 
   while (end < frames.length && end - start < BATCH_FRAMES_MAX) {
-    const frameBytes = FRAME_LENGTH_BYTES + frameLength(frames[end] as EncodedFrame)
+    const frameBytes = FRAME_LENGTH_BYTES + (frames[end] as Uint8Array).length
     const isFirst = end === start
-    if (!isFirst && bytes + frameBytes > bytesMax) {
+    if (!isFirst && bytes + frameBytes > MESSAGE_BYTES_MAX) {
       break
     }
 
@@ -127,41 +108,11 @@ function measureBatch(frames: readonly EncodedFrame[], start: number, bytesMax: 
   return { end, bytes }
 }
 
-/** Writes a single frame as it is, and several as a batch. */
-function writeMessage(
-  frames: readonly EncodedFrame[],
-  start: number,
-  end: number,
-  buffer: Uint8Array<ArrayBuffer>,
-): Uint8Array {
-  const writer = new Writer(buffer)
-  const isBatch = end - start > 1
-  if (isBatch) {
-    writer.u8(FRAME.batch)
-  }
-
-  for (let index = start; index < end; index++) {
-    const frame = frames[index] as EncodedFrame
-    if (isBatch) {
-      writer.u16(frameLength(frame))
-    }
-
-    if (frame instanceof Uint8Array) {
-      writer.bytes(frame)
-    } else {
-      for (const piece of frame) {
-        writer.bytes(piece)
-      }
-    }
+function writeBatch(frames: readonly Uint8Array[], bytes: number): Uint8Array {
+  const writer = new Writer(new Uint8Array(bytes)).u8(FRAME.batch)
+  for (const frame of frames) {
+    writer.u16(frame.length).bytes(frame)
   }
 
   return writer.done()
-}
-
-function frameLength(frame: EncodedFrame): number {
-  if (frame instanceof Uint8Array) {
-    return frame.length
-  }
-
-  return frame.reduce((sum, { length }) => sum + length, 0)
 }

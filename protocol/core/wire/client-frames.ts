@@ -2,15 +2,15 @@
 // except `join`. frame-registry.ts assigns their type numbers, and
 // WIRE.md has an example of each.
 //
-// A member's *address* is the number by which frames name it. Times are those of the room's clock,
-// which never gives the same time twice, so they also say in which order things have happened.
+// Times are those of the room's clock, which never gives the same time twice, so they also say in
+// which order things have happened.
 
 import * as t from '../base/basic-codecs.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import { FRAME, MEMBER_STATE, REFUSAL, SESSION_BYTES } from './frame-registry.ts'
 
 export const peer = t.bytes(PEER_ID_BYTES)
-/** Identifies one running client, such as a tab, among those of its peer. */
+/** Identifies one endpoint among those of its peer. */
 export const session = t.bytes(SESSION_BYTES)
 
 /**
@@ -19,7 +19,7 @@ export const session = t.bytes(SESSION_BYTES)
  */
 export const mark = t.record({ number: t.u32, seenAtMs: t.u48 })
 
-/** What the room says about a member. The same *listing* serves for the roster and for changes. */
+/** What the room says about a member. The same listing serves for the roster and for changes. */
 export const rosterMember = t.record({
   address: t.u32,
   peer,
@@ -95,7 +95,7 @@ export const CLIENT_LAYOUTS = {
   pingWanted: { withinMs: t.u32 },
   /** A client reports how many more bytes it has read. */
   drained: { bytes: t.u32 },
-  /** A client asks for a new *pass*, the ticket for its next socket. `pass` is the answer. */
+  /** A client asks for a new pass. `pass` is the answer. */
   passWanted: {},
   pass: { pass: t.text },
   /** `denied` has the bits of `DENIED`, and `user` holds `userId` and `claims` as JSON. */

@@ -14,8 +14,8 @@ export const SUBPROTOCOL = 'waypost.1'
 export const JOIN_SUBPROTOCOL_PREFIX = 'waypost.join.'
 
 /**
- * Prefix of the third subprotocol. It holds the client's *pass*, the edge's ticket for opening
- * sockets, or a request for one. Sending it in a header keeps it out of logged URLs.
+ * Prefix of the third subprotocol. It holds the client's pass, or a request for one. Sending it in
+ * a header keeps it out of logged URLs.
  */
 export const PASS_SUBPROTOCOL_PREFIX = 'waypost.pass.'
 
@@ -29,8 +29,8 @@ export interface Join {
   /** The client's peer id. */
   readonly peer: Uint8Array
   /**
-   * Tells one running client from the peer's others. The client sends its session secret here, and
-   * the Worker replaces it with the public id that it derives from that (../identity/keys.ts).
+   * Tells one endpoint from the peer's others. The client sends its session secret here, and the
+   * Worker replaces it with the public id that it derives from that (../identity/keys.ts).
    */
   readonly session: Uint8Array
   /** A link's frame, which a small room forwards to its members. It may be empty. */

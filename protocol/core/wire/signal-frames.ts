@@ -9,7 +9,7 @@ import { DECLINE } from './frame-registry.ts'
 const description = { connection: t.u32, sdp: t.text }
 
 /** The fields of each kind of signal, in the order in which they are written. */
-export const SIGNAL_LAYOUTS = {
+const SIGNAL_LAYOUTS = {
   offer: description,
   answer: description,
   candidate: { connection: t.u32, candidate: t.text },

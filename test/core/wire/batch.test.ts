@@ -1,17 +1,17 @@
 // Tests batching. Frames are unpacked in the order in which they were packed, and use as few
 // messages as the limits allow.
 
-import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import {
   BATCH_FRAMES_MAX,
   MESSAGE_BYTES_MAX,
-  packLeadingFrames,
   packMessages,
   splitFrames,
 } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
+
+import fc from 'fast-check'
 
 /**
  * Returns a frame of `length` bytes that is filled with `number`, so that a test can check the
@@ -69,28 +69,6 @@ describe('packing frames into messages', () => {
 
           expect(bytesOf([...inside, splitFrames(next)[0]!])).toBeGreaterThan(MESSAGE_BYTES_MAX)
         }
-      }),
-    )
-  })
-
-  it('produces the same message when the frames are given in pieces and the output buffer is reused', () => {
-    const room = new Uint8Array(MESSAGE_BYTES_MAX + 1)
-    fc.assert(
-      fc.property(frameLists, fc.nat(), (frames, at) => {
-        if (frames.length === 0) {
-          return
-        }
-
-        room.fill(0xee)
-        const pieces = frames.map((frame) => {
-          const cut = at % (frame.length + 1)
-          return [frame.subarray(0, cut), frame.subarray(cut)]
-        })
-        const whole = packMessages(frames)[0]!
-        const put = packLeadingFrames(pieces, MESSAGE_BYTES_MAX, (bytes) => room.subarray(0, bytes))
-        expect(put.count).toBe(splitFrames(whole).length)
-        expect(Buffer.compare(put.message, whole)).toBe(0)
-        expect(put.message.buffer).toBe(room.buffer)
       }),
     )
   })

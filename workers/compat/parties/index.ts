@@ -3,8 +3,7 @@
 // served. We do not use partyserver's own router, because it serves every binding and would expose
 // the edge's own objects.
 //
-// A *party* is one such class. URLs name it by its binding in kebab case, in the parameter
-// `server`.
+// URLs name such a class by its binding in kebab case, in the parameter `server`.
 
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'

@@ -1,6 +1,6 @@
-// The keys between two endpoints. There is no handshake. An endpoint shows its *card*, a signed
-// X-Wing public key, and whoever wants to send to it encapsulates a key to that card and signs the
-// result. So each direction has a key of its own, and neither side has a role.
+// The keys between two endpoints. There is no handshake. An endpoint shows its card, and whoever
+// wants to send to it encapsulates a key to that card and signs the result. So each direction has a
+// key of its own, and neither side has a role.
 //
 // Three rules get both sides their keys, whatever the carriers lose or repeat:
 //

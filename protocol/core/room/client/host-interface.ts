@@ -1,8 +1,7 @@
 // The configuration, inputs and effects of the client's side of a room (machine.ts).
 //
-// The *host* is the code that runs the machine (client/core/room/room-connection.ts). It owns the
-// WebSockets, and identifies each one by a number. Members are identified by their connection ids.
-// A *pass* is the ticket with which a client opens sockets at the edge.
+// The host (client/core/room/room-connection.ts) owns the WebSockets, and identifies each one by a
+// number. Members are identified by their connection ids.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -13,7 +12,7 @@ import type { RosterEvent } from './roster.ts'
 export interface RoomClientConfig {
   /** Our peer id. */
   readonly peer: Uint8Array
-  /** Identifies this running client. In base64url, it is our connection id. */
+  /** Identifies this endpoint. In base64url, it is our connection id. */
   readonly session: Uint8Array
   /**
    * Proves to the edge that the session is ours. Other members see the session id, but never this

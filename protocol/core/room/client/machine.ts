@@ -1,13 +1,12 @@
-// The client's side of a room. It joins, rejoins after a lost socket, keeps the *roster* (the list
-// of members) up to date, and paces outgoing frames. It does no I/O: room-connection.ts in
-// client/core/room/ feeds it inputs, and performs its effects (host-interface.ts).
+// The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date,
+// and paces outgoing frames. It does no I/O: room-connection.ts in client/core/room/ feeds it
+// inputs, and performs its effects (host-interface.ts).
 //
 // `ReconnectingSocket` owns the state. While it is `connecting`, the room sends a `welcome` frame,
 // the log entries that we have missed, and the roster. With the roster we *enter* the room, and the
 // state is `joined` until the socket is lost.
 //
-// The room has no timers, so members send it *sweeps*: frames that prompt it to remove those that
-// are gone.
+// The room has no timers, so members send it sweeps, which prompt it to remove those that are gone.
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
@@ -53,7 +52,7 @@ export type {
 const RETRY_AFTER_MAX_MS = 60_000
 /**
  * A room that has restarted has forgotten its members. The first few members to return act as
- * *witnesses*, and tell it who else was there. This is their number.
+ * witnesses, and tell it who else was there. This is their number.
  */
 const WITNESS_COUNT = 3
 /**

@@ -1,4 +1,4 @@
-// The members of a room, as the edge has reported them in its *listings*. The edge decides who
+// The members of a room, as the edge has reported them in its listings. The edge decides who
 // leaves, so the list does not change while our own socket is lost.
 //
 // There is one exception. An edge that has restarted knows nobody, and cannot announce that a
@@ -26,7 +26,7 @@ const FORMER_RIGHTS_MAX = 2_000
 
 export interface KnownMember {
   readonly id: PeerId
-  /** Identifies the *endpoint*, one running client of the peer. */
+  /** Identifies the endpoint among those of its peer. */
   readonly connectionId: string
   /** `id` as bytes. */
   readonly peer: Uint8Array

@@ -55,8 +55,8 @@ export type Place = t.RecordOf<typeof PLACE>
 export const FRAME_OVERHEAD_BYTES = 160
 
 /**
- * The plaintext of a broadcast. A *fence* makes one member wait for the sender's earlier message to
- * it alone, which has that `number`. Its `tag` is the member's alias.
+ * The plaintext of a broadcast. A fence has the `number` of the message to wait for, and the
+ * member's alias as its `tag`.
  */
 export const BROADCAST_BODY = t.record({
   fences: t.list(t.record({ tag: t.u48, number: t.u48 }), { count: t.u16 }),

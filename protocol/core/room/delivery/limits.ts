@@ -1,4 +1,4 @@
-// The outbox, the inboxes and the keys measure their waits in *ticks*, which their host gives them
+// The outbox, the inboxes and the keys measure their waits in ticks, which their host gives them
 // while any of them is waiting.
 
 export const TICK_MS = 500

@@ -1,9 +1,9 @@
 // The inputs and effects of the machine that tracks a room's members and presence (machine.ts). Its
-// *host*, the code that runs it, is client/core/room/room-view.ts.
+// host is client/core/room/room-view.ts.
 //
-// A member has *arrived* when the edge's *roster* lists it. It is announced to the application,
-// with `join`, once its presence is known. Until then its messages are held. `Message` is the
-// host's type for those, which the machine never looks into.
+// A member has *arrived* when the edge's roster lists it. It is announced to the application, with
+// `join`, once its presence is known. Until then its messages are held. `Message` is the host's
+// type for those, which the machine never looks into.
 
 import type { Rejection } from '../../wire/frame-registry.ts'
 

@@ -243,7 +243,7 @@ export function sharedIntervalMs(members: number, otherSenders: number): number 
  * coalesced. Most changes travel as datagrams, so that a lost packet delays nothing. The last
  * change is always repeated reliably.
  */
-export class LinkPacer {
+class LinkPacer {
   /** `datagram` means that it was sent only unreliably so far, so it has to be repeated. */
   #newestChange: 'unsent' | 'datagram' | 'sent' = 'sent'
   /** When we last sent our presence in any way, and when we last sent it reliably. */

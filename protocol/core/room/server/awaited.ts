@@ -1,5 +1,5 @@
-// The endpoints that were in the room before it restarted, according to a *witness*: a member that
-// has already returned. They are kept only in memory.
+// The endpoints that were in the room before it restarted, according to witnesses. They are kept
+// only in memory.
 //
 // A witness could invent them, and naming a banned peer makes the members replace their keys. So
 // each witness has an allowance of its own, which another's inventions cannot use up.

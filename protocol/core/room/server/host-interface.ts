@@ -10,11 +10,10 @@ import type { Endpoint, Member } from './member.ts'
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface MemberDirectory {
   readonly count: number
-  /** Looks up a member by its *address*, the number with which frames refer to it. */
   at(address: number): Member | undefined
   /** The peer's connections: one for each of its tabs and devices. */
   ofPeer(peer: Uint8Array): readonly Member[]
-  /** An address contains the number of the member's *slot*, which is reused after it has left. */
+  /** A slot is reused after its member has left. */
   isSlotTaken(slot: number): boolean
   all(): Iterable<Member>
   /** When the member last pinged. Joining counts as a ping. */
@@ -102,7 +101,7 @@ export type RoomEffect =
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Find out whether this peer is banned, and report a `ban` if so. */
   | { readonly kind: 'checkBan'; readonly peer: Uint8Array }
-  /** Send the member a new pass, the ticket with which it opens its next socket. */
+  /** Send the member a new pass. */
   | { readonly kind: 'renewPass'; readonly member: Member }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | {

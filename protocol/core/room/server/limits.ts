@@ -81,7 +81,7 @@ export const LEFT_MEMBERS_MAX = 256
  */
 export const TIME_LEAD_MAX_MS = 60_000
 
-/** Maximum length of a *note*: the ASCII text in an attachment that holds the room's metrics. */
+/** Maximum length of a member's note. */
 export const NOTE_LENGTH_MAX = 7 * KIB
 
 /** How many bytes the room replays to one peer. Beyond that, its connections get no replay. */
@@ -165,7 +165,7 @@ export const BYTES_BURST = 8 * MIB
  * member must read all of them or lose its socket, so no peer may write faster than a 2 Mbit/s
  * downlink can read.
  */
-export const APPEND_BYTE_FACTOR = 16
+const APPEND_BYTE_FACTOR = 16
 
 export const TOKEN_COST = {
   /** The cost of a message of any size, which mainly reflects the time to wake the object. */
@@ -180,7 +180,7 @@ export const TOKEN_COST = {
    * allows six per second.
    */
   delivery: 1 / 64,
-  /** The cost of a new ticket for opening sockets, which takes a few HMACs. Needed once an hour. */
+  /** The cost of a new pass, which takes a few HMACs. Needed once an hour. */
   pass: 20,
 } as const
 

@@ -68,8 +68,7 @@ const HIBERNATION_DELAY_MS = 10_000
 
 interface RoomOptions {
   /**
-   * A *group* is a hidden room in which peers choose their neighbours. There, the edge puts a few
-   * bytes in front of each member's metadata that say where it connects from: its *origin*.
+   * In a group, the edge puts each member's origin in front of its metadata (../origin.ts).
    */
   readonly isGroup?: boolean
 }

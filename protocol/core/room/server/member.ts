@@ -1,5 +1,5 @@
-// What a room knows about one member, and the binary *record* in which that survives hibernation:
-// in the attachment of the member's socket, or in a stored row while it has none.
+// What a room knows about one member, and the binary record in which that survives hibernation: in
+// the attachment of the member's socket, or in a stored row while it has none.
 
 import * as t from '../../base/basic-codecs.ts'
 import { equalBytes } from '../../base/bytes.ts'
