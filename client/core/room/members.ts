@@ -11,7 +11,7 @@ import {
   NOT_CONNECTED,
 } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
-import { MembershipMachine } from '../../../protocol/core/room/membership/machine.ts'
+import type { MembershipMachine } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type {
   Contact,

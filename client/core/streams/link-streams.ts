@@ -25,8 +25,7 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { ExtraConnections } from './extra-connections.ts'
 import type { RemoteWatcher } from './remote.ts'
-import { resetError, TIMED_OUT } from './reset-codes.ts'
-import { PeerStream, type StreamPort } from './stream.ts'
+import { PeerStream, resetError, type StreamPort, TIMED_OUT } from './stream.ts'
 
 export interface LinkStreamsOptions {
   readonly peer: PeerId

@@ -22,15 +22,6 @@ import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { RemoteWatcher } from './remote.ts'
-import {
-  abortedError,
-  CODE_MAX,
-  isResetCode,
-  NO_REASON,
-  resetError,
-  TIMED_OUT,
-  toResetCode,
-} from './reset-codes.ts'
 
 /**
  * Maximum number of written bytes that the WritableStream holds. That is two messages, so
@@ -543,4 +534,37 @@ function toBytes(chunk: unknown): Uint8Array | undefined {
   }
 
   return undefined
+}
+
+// ---- reset codes --------------------------------------------------------------------------------
+//
+// Either side can abort a stream by resetting it, which sends the peer a number as the reason.
+
+/** The reset code that gives no reason. */
+export const NO_REASON = 0
+/** The reset code that tells the peer that we timed out. Applications use only lower codes. */
+export const TIMED_OUT = 2 ** 32 - 1
+const CODE_MAX = TIMED_OUT - 1
+
+export function resetError(problem: string, options?: { readonly cause?: unknown }): WaypostError {
+  return new WaypostError('reset', problem, {
+    ...options,
+    hint: 'The stream was aborted. `cause` holds the code, if any.',
+  })
+}
+
+export function abortedError(signal: AbortSignal | undefined): WaypostError {
+  return new WaypostError('aborted', 'the transfer was aborted', { cause: signal?.reason })
+}
+
+/**
+ * Converts the reason for an abort or cancel into a reset code. The reason can be any value, but
+ * only numbers can be sent to the peer.
+ */
+function toResetCode(reason: unknown): number {
+  return isResetCode(reason) ? reason : NO_REASON
+}
+
+function isResetCode(value: unknown): value is number {
+  return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= CODE_MAX
 }

@@ -1,6 +1,7 @@
 // Tests batching. Frames are unpacked in the order in which they were packed, and use as few
 // messages as the limits allow.
 
+import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import {
@@ -10,8 +11,6 @@ import {
   splitFrames,
 } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
-
-import fc from 'fast-check'
 
 /**
  * Returns a frame of `length` bytes that is filled with `number`, so that a test can check the

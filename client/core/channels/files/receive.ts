@@ -13,8 +13,7 @@ import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
 import type { ByteStream, IncomingFile, Transfer as TransferOptions } from '../../api.ts'
 import type { Endpoint } from '../../base/endpoint.ts'
 import { checkOptions } from '../../base/options.ts'
-import { abortedError } from '../../streams/reset-codes.ts'
-import type { PeerStream } from '../../streams/stream.ts'
+import { abortedError, type PeerStream } from '../../streams/stream.ts'
 import type { OfferResult } from '../transfers.ts'
 import {
   DECLINED,

@@ -9,8 +9,7 @@ import {
   type StallInput,
 } from '../../../../protocol/core/channels/stall-detector.ts'
 import { MachineRunner } from '../../base/machine-runner.ts'
-import { NO_REASON, TIMED_OUT } from '../../streams/reset-codes.ts'
-import type { PeerStream } from '../../streams/stream.ts'
+import { NO_REASON, type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 
 /** Returns the `code` of an error. An error that the application has thrown may have none. */
 export function errorCode(error: unknown): WaypostError['code'] | undefined {
