@@ -25,16 +25,15 @@ import {
   unpackMember,
 } from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { LeasedSockets } from './leased-sockets.ts'
 import { logFailure } from './log-failure.ts'
 import { MemberRows } from './member-rows.ts'
+import { MemberOutbox } from './outbox.ts'
 import type { Tags } from './socket-store.ts'
 import type { Closure, SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
-import { sendTo } from './websocket.ts'
 
 /** A member and its socket. */
 export interface Connection {
@@ -285,83 +284,4 @@ export class Connections implements MemberDirectory {
 
 export function encodeAccessFrame({ session }: Endpoint, lease: Lease): Uint8Array {
   return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })
-}
-
-/**
- * The frames that are on their way to one member: those that wait to be sent as one WebSocket
- * message, and the number of bytes that the member has not acknowledged yet.
- */
-export class MemberOutbox {
-  readonly #socket: WebSocket
-  #queue: Uint8Array[] = []
-  #unreadBytes = 0
-
-  constructor(socket: WebSocket) {
-    this.#socket = socket
-  }
-
-  get queuedFrames(): number {
-    return this.#queue.length
-  }
-
-  /** Hibernation resets this, but by then the member has either read the bytes or disconnected. */
-  get unreadBytes(): number {
-    return this.#unreadBytes
-  }
-
-  push(frame: Uint8Array): void {
-    this.#unreadBytes += frame.length
-    this.#queue.push(frame)
-  }
-
-  /** Called when the member reports that it has read this many more bytes. */
-  reduceUnread(bytes: number): void {
-    this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
-  }
-
-  /** Sends the queued frames, and returns the number of WebSocket messages that this took. */
-  flush(cache: PackCache): number {
-    if (this.#queue.length === 0) {
-      return 0
-    }
-
-    // Fast path: most members are sent one frame, which needs no packing and no new queue.
-    if (this.#queue.length === 1) {
-      sendTo(this.#socket, this.#queue.pop() as Uint8Array)
-      return 1
-    }
-
-    const frames = this.#queue
-    this.#queue = []
-
-    const messages = cache.pack(frames)
-    for (const message of messages) {
-      sendTo(this.#socket, message)
-    }
-
-    return messages.length
-  }
-}
-
-/** Most members receive the same broadcast frames, so we remember the last result of packing. */
-export class PackCache {
-  #frames: readonly Uint8Array[] = []
-  #messages: readonly Uint8Array[] = []
-
-  pack(frames: readonly Uint8Array[]): readonly Uint8Array[] {
-    const previous = this.#frames
-    const isSame =
-      frames.length === previous.length && frames.every((frame, i) => frame === previous[i])
-    if (!isSame) {
-      this.#frames = frames
-      this.#messages = packMessages(frames)
-    }
-
-    return this.#messages
-  }
-
-  clear(): void {
-    this.#frames = []
-    this.#messages = []
-  }
 }

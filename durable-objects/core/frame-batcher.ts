@@ -12,7 +12,8 @@
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/batch.ts'
-import { type Connection, type Connections, PackCache } from './connections.ts'
+import type { Connection, Connections } from './connections.ts'
+import { PackCache } from './outbox.ts'
 
 /** Maximum delay of a frame, even if so many events are queued that the timer has not fired. */
 const WAIT_MS_MAX = 100

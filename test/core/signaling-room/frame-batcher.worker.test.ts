@@ -1,12 +1,9 @@
 // Tests how a room packs its members' frames into WebSocket messages.
 
 import { expect, it, vi } from 'vitest'
-import {
-  type Connection,
-  type Connections,
-  MemberOutbox,
-} from '../../../durable-objects/core/connections.ts'
+import type { Connection, Connections } from '../../../durable-objects/core/connections.ts'
 import { FrameBatcher } from '../../../durable-objects/core/frame-batcher.ts'
+import { MemberOutbox } from '../../../durable-objects/core/outbox.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'
 
 function newMember() {
