@@ -2,8 +2,8 @@
 
 import { PEER_SOCKETS_MAX } from '../../protocol/agreement/limits.ts'
 import { CALLER_HEADER, type Caller } from '../../protocol/agreement/log-object.ts'
-import type { LeasedSockets } from '../core/leased-sockets.ts'
-import type { Upgrade } from '../core/upgrade.ts'
+import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
+import type { Upgrade } from '../core/sockets/upgrade.ts'
 import { readUserId } from './room-bans.ts'
 import type { StoredLog } from './stored-log.ts'
 

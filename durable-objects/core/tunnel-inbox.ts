@@ -2,7 +2,7 @@
 // may reach a different isolate. The object stores nothing and hibernates between requests.
 
 import { EdgeObject } from './edge-object.ts'
-import { answerClose, sendTo } from './websocket.ts'
+import { answerClose, sendTo } from './sockets/websocket.ts'
 
 export class TunnelInbox extends EdgeObject<unknown> {
   /** Called once, by the Worker that holds the tunnel. */

@@ -26,9 +26,9 @@ import type {
 } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import type { Alarm } from '../core/alarm.ts'
-import type { LeasedSockets } from '../core/leased-sockets.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
+import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
 import type { MailboxTables } from './tables.ts'
 
 /** The attachment of the owner's socket. */

@@ -12,9 +12,9 @@ import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import type { LeasedSockets } from '../core/leased-sockets.ts'
-import type { Upgrade } from '../core/upgrade.ts'
-import { sendTo } from '../core/websocket.ts'
+import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
+import type { Upgrade } from '../core/sockets/upgrade.ts'
+import { sendTo } from '../core/sockets/websocket.ts'
 import type { OwnerState } from './envelope-queue.ts'
 
 /**

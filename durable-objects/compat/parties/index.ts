@@ -15,11 +15,15 @@ import {
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
-import { COMPAT_VERSION, CompatSockets, type CompatState } from '../../core/compat-sockets.ts'
+import {
+  COMPAT_VERSION,
+  CompatSockets,
+  type CompatState,
+} from '../../core/compat/compat-sockets.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
-import type { SocketStore, Tags } from '../../core/socket-store.ts'
-import type { SocketSettings } from '../../core/sockets.ts'
-import { answerClose } from '../../core/websocket.ts'
+import type { SocketStore, Tags } from '../../core/sockets/socket-store.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import { answerClose } from '../../core/sockets/websocket.ts'
 
 const PARTY_LIMITS: SocketLimits = {
   ...SIGNALING_LIMITS,

@@ -29,12 +29,12 @@ import {
 } from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
-import { CompatServer, type ShardBindings, Shards } from '../../core/compat-server.ts'
-import { CompatSockets } from '../../core/compat-sockets.ts'
+import { CompatServer, type ShardBindings, Shards } from '../../core/compat/compat-server.ts'
+import { CompatSockets } from '../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import type { AcceptResult } from '../../core/socket-object.ts'
-import type { SocketSettings } from '../../core/sockets.ts'
-import type { Upgrade } from '../../core/upgrade.ts'
+import type { AcceptResult } from '../../core/sockets/socket-object.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import type { Upgrade } from '../../core/sockets/upgrade.ts'
 
 /**
  * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm

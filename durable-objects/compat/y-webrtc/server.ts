@@ -12,11 +12,11 @@ import {
   Y_WEBRTC_PONG,
 } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
-import { CompatServer } from '../../core/compat-server.ts'
-import { CompatSockets } from '../../core/compat-sockets.ts'
-import type { AcceptResult } from '../../core/socket-object.ts'
-import type { SocketSettings } from '../../core/sockets.ts'
-import type { Upgrade } from '../../core/upgrade.ts'
+import { CompatServer } from '../../core/compat/compat-server.ts'
+import { CompatSockets } from '../../core/compat/compat-sockets.ts'
+import type { AcceptResult } from '../../core/sockets/socket-object.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import type { Upgrade } from '../../core/sockets/upgrade.ts'
 
 export class YWebrtcHub extends CompatServer {
   readonly #subscribers = new Map<string, Set<WebSocket>>()

@@ -27,13 +27,13 @@ import { fromStoredPayer, type Payer } from '../../../protocol/core/edge/budget/
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { CompatServer } from '../../core/compat-server.ts'
-import { CompatSockets } from '../../core/compat-sockets.ts'
+import { CompatServer } from '../../core/compat/compat-server.ts'
+import { CompatSockets } from '../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import type { AcceptResult } from '../../core/socket-object.ts'
-import type { SocketSettings } from '../../core/sockets.ts'
+import type { AcceptResult } from '../../core/sockets/socket-object.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import type { Upgrade } from '../../core/sockets/upgrade.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
-import type { Upgrade } from '../../core/upgrade.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
 /**

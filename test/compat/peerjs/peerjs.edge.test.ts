@@ -5,7 +5,7 @@ import { abortAllDurableObjects, evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { createToken } from '../../../client/server/index.ts'
-import type { CompatObject } from '../../../durable-objects/core/compat-object.ts'
+import type { CompatObject } from '../../../durable-objects/core/compat/compat-object.ts'
 import {
   PEERJS_OFFER_TIMEOUT_MS,
   PEERJS_RESERVED_MS,

@@ -1,9 +1,9 @@
 // Tests how a room packs its members' frames into WebSocket messages.
 
 import { expect, it, vi } from 'vitest'
-import type { Connection, Connections } from '../../../durable-objects/core/connections.ts'
-import { FrameBatcher } from '../../../durable-objects/core/frame-batcher.ts'
-import { MemberOutbox } from '../../../durable-objects/core/outbox.ts'
+import type { Connection, Connections } from '../../../durable-objects/core/rooms/connections.ts'
+import { FrameBatcher } from '../../../durable-objects/core/rooms/frame-batcher.ts'
+import { MemberOutbox } from '../../../durable-objects/core/rooms/outbox.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'
 
 function newMember() {

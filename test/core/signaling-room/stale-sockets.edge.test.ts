@@ -5,7 +5,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { Sockets } from '../../../durable-objects/core/sockets.ts'
+import { Sockets } from '../../../durable-objects/core/sockets/sockets.ts'
 import { RECORD_VERSION } from '../../../protocol/core/room/server/member.ts'
 import { createEdge } from '../../../workers/core/edge.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'

@@ -5,13 +5,13 @@ import {
   COMPAT_BINDING,
   compatObjectName,
   parseCompatObjectName,
-} from '../../protocol/core/edge/compat/object-name.ts'
-import type { ServiceStub } from '../../protocol/core/edge/service-object.ts'
+} from '../../../protocol/core/edge/compat/object-name.ts'
+import type { ServiceStub } from '../../../protocol/core/edge/service-object.ts'
+import { OrderedCalls } from '../object-calls.ts'
+import type { AcceptResult } from '../sockets/socket-object.ts'
+import type { SocketSettings } from '../sockets/sockets.ts'
+import type { Upgrade } from '../sockets/upgrade.ts'
 import type { CompatSockets } from './compat-sockets.ts'
-import { OrderedCalls } from './object-calls.ts'
-import type { AcceptResult } from './socket-object.ts'
-import type { SocketSettings } from './sockets.ts'
-import type { Upgrade } from './upgrade.ts'
 
 export abstract class CompatServer<Settings extends SocketSettings = SocketSettings> {
   abstract readonly sockets: CompatSockets<unknown>

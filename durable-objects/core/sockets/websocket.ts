@@ -9,8 +9,8 @@ import {
   NO_FRAME_TYPE,
   REFUSAL,
   type RefusalCode,
-} from '../../protocol/core/wire/frame-registry.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
+} from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 
 /** Shared by all objects in the isolate. */
 let pingAndPong: WebSocketRequestResponsePair | undefined

@@ -4,11 +4,11 @@
 // up, or when storage fails. Its memory then still has the records, and only hibernation loses
 // them.
 
-import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { type Member, unpackMember } from '../../protocol/core/room/server/member.ts'
-import { logFailure } from './log-failure.ts'
-import { deleteEverything } from './storage-events.ts'
+import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import { type Member, unpackMember } from '../../../protocol/core/room/server/member.ts'
+import { logFailure } from '../log-failure.ts'
+import { deleteEverything } from '../storage-events.ts'
 
 const PREFIX = 'member/'
 

@@ -7,22 +7,25 @@
 // been silent for too long. There is no timer: a dead socket is closed when the object next uses
 // it.
 
-import type { Grant, RevokedUser } from '../../protocol/core/access/grant.ts'
-import { OBJECT_FULL_STATUS, type SocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { type JsonFields, parseJsonFields } from '../../protocol/core/base/json.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
-import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
-import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
+import type { Grant, RevokedUser } from '../../../protocol/core/access/grant.ts'
+import {
+  OBJECT_FULL_STATUS,
+  type SocketCaller,
+} from '../../../protocol/core/access/socket-caller.ts'
+import { type JsonFields, parseJsonFields } from '../../../protocol/core/base/json.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
+import { COPIES_RATE, FLOOD, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
+import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,
   type RefusalCode,
-} from '../../protocol/core/wire/frame-registry.ts'
-import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
-import type { SocketStore, Tags } from './socket-store.ts'
-import { type Closure, type SocketBans, type SocketSettings, Sockets } from './sockets.ts'
-import type { Upgrade } from './upgrade.ts'
-import { answerClose, sendTo } from './websocket.ts'
+} from '../../../protocol/core/wire/frame-registry.ts'
+import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from '../sockets/grant-checks.ts'
+import type { SocketStore, Tags } from '../sockets/socket-store.ts'
+import { type Closure, type SocketBans, type SocketSettings, Sockets } from '../sockets/sockets.ts'
+import type { Upgrade } from '../sockets/upgrade.ts'
+import { answerClose, sendTo } from '../sockets/websocket.ts'
 
 export interface CompatOptions<Data> {
   /** The binding of the object's class, through which a revocation reaches it. */

@@ -6,7 +6,7 @@
 // recount only now and then. Closing a socket does not free its buffer (workerd 1.20261208.1), so
 // closed sockets count too.
 
-import { KIB, MIB } from '../../protocol/core/base/units.ts'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 
 /**
  * A socket counts as a slow reader when its unread bytes exceed this limit, not counting its

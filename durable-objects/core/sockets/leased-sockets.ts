@@ -8,9 +8,13 @@
 // concerns. All of them are then *in doubt*: their leases end within seconds, unless they are
 // renewed with a valid token.
 
-import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
-import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
-import { RENEW_LEASE_PREFIX } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  type Grant,
+  RENEWAL_GRACE_MS,
+  type RevokedUser,
+} from '../../../protocol/core/access/grant.ts'
+import { type Lease, renewalMarginMs } from '../../../protocol/core/access/lease.ts'
+import { RENEW_LEASE_PREFIX } from '../../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
 import { PlatformStore, type Tags } from './socket-store.ts'
 import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'

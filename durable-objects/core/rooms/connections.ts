@@ -6,16 +6,16 @@
 // attachment, with a text note for monitoring. After waking, `sockets` calls `#restore` for a
 // socket when its connection is first needed.
 
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
-import type { Lease } from '../../protocol/core/access/lease.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
-import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
+import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
+import type { Lease } from '../../../protocol/core/access/lease.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { networkOfRoom } from '../../../protocol/core/base/names.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { fromStoredPayer, type Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import { isRegion, type Region } from '../../../protocol/core/edge/regions.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import type { MemberDirectory } from '../../../protocol/core/room/server/host-interface.ts'
 import {
   addressSlot,
   type Endpoint,
@@ -23,17 +23,17 @@ import {
   packMember,
   RECORD_VERSION,
   unpackMember,
-} from '../../protocol/core/room/server/member.ts'
-import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
-import { LeasedSockets } from './leased-sockets.ts'
-import { logFailure } from './log-failure.ts'
+} from '../../../protocol/core/room/server/member.ts'
+import { REGION_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { DENIED, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
+import { logFailure } from '../log-failure.ts'
+import { LeasedSockets } from '../sockets/leased-sockets.ts'
+import type { Tags } from '../sockets/socket-store.ts'
+import type { Closure, SocketSettings } from '../sockets/sockets.ts'
+import type { Upgrade } from '../sockets/upgrade.ts'
 import { MemberRows } from './member-rows.ts'
 import { MemberOutbox } from './outbox.ts'
-import type { Tags } from './socket-store.ts'
-import type { Closure, SocketSettings } from './sockets.ts'
-import type { Upgrade } from './upgrade.ts'
 
 /** A member and its socket. */
 export interface Connection {

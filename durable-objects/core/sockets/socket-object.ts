@@ -2,15 +2,15 @@
 // passes close events and the Worker's access checks on to the object's `Sockets`. A subclass
 // provides `sockets`, decides in `accept` whether to take a new socket, and handles messages.
 
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
-import type { Lease } from '../../protocol/core/access/lease.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
-import { EdgeObject } from './edge-object.ts'
-import type { Refusal } from './feature.ts'
+import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
+import type { Lease } from '../../../protocol/core/access/lease.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
+import { EdgeObject } from '../edge-object.ts'
+import type { Refusal } from '../feature.ts'
+import { tracedFetch } from '../tracing.ts'
 import type { RenewalOutcome } from './leased-sockets.ts'
 import type { SocketBans, SocketSettings } from './sockets.ts'
-import { tracedFetch } from './tracing.ts'
 import { Upgrade } from './upgrade.ts'
 
 /** What this class needs of `LeasedSockets` or `CompatSockets`. */

@@ -6,13 +6,13 @@
 // missed: one that happens before the check determines its result, and one that happens after the
 // check finds this object registered.
 
-import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
-import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { EdgeObject } from './edge-object.ts'
-import type { GrantQuestion } from './feature.ts'
-import { logFailure } from './log-failure.ts'
-import { retryOnce } from './object-calls.ts'
+import type { Grant, GrantStatus } from '../../../protocol/core/access/grant.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { EdgeObject } from '../edge-object.ts'
+import type { GrantQuestion } from '../feature.ts'
+import { logFailure } from '../log-failure.ts'
+import { retryOnce } from '../object-calls.ts'
 
 /**
  * How to close a socket whose grant is not valid. `token-expired` makes the client fetch a new

@@ -1,6 +1,6 @@
 // Accepts, finds and closes the WebSockets of one Durable Object, across hibernation. It limits how
 // many an IP address may open, how fast a client may send, how much it may leave unread, and how
-// long it may stay silent. Objects use this class through leased-sockets.ts or compat-sockets.ts.
+// long it may stay silent. Objects use this class through leased-sockets.ts or ../compat/compat-sockets.ts.
 //
 // A socket without an attachment has been removed, and the frames that a hostile client keeps
 // sending on it are discarded.
@@ -10,21 +10,21 @@
 // stale. All of them are then dropped before the object has seen any, and the object and its
 // clients recover as they would from a crash.
 
-import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
-import type { Rate } from '../../protocol/core/base/token-bucket.ts'
+import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { networkOfRoom } from '../../../protocol/core/base/names.ts'
+import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
+import type { Rate } from '../../../protocol/core/base/token-bucket.ts'
 import {
   getSocketsPerAddressMax,
   type SocketLimitSettings,
-} from '../../protocol/core/edge/rate-limit/limits.ts'
-import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import type { Refusal, SocketHost } from './feature.ts'
-import { PeerGuards } from './peer-guards.ts'
+} from '../../../protocol/core/edge/rate-limit/limits.ts'
+import type { RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Refusal, SocketHost } from '../feature.ts'
+import { PeerGuards } from '../peer-guards.ts'
+import type { TraceSettings } from '../tracing.ts'
 import { encodeTags, PlatformStore, type SocketStore, type Tags } from './socket-store.ts'
-import type { TraceSettings } from './tracing.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import type { Upgrade } from './upgrade.ts'
 import { answerClose, closeWith, sendTo } from './websocket.ts'

@@ -1,9 +1,9 @@
 // A client's request to open a WebSocket, as a Durable Object receives it from the Worker.
 
-import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
-import { getSocketCaller, type SocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import type { Refusal } from './feature.ts'
+import { LEASE_HEADER, type Lease, parseLease } from '../../../protocol/core/access/lease.ts'
+import { getSocketCaller, type SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Refusal } from '../feature.ts'
 import { closeWith } from './websocket.ts'
 
 export const BAD_REQUEST: Refusal = { code: 'bad-request', retryAfterMs: 0 }

@@ -1,8 +1,8 @@
 // The frames that are on their way to one member of a room: those that wait to be sent as one
 // WebSocket message, and the number of bytes that the member has not acknowledged yet.
 
-import { packMessages } from '../../protocol/core/wire/batch.ts'
-import { sendTo } from './websocket.ts'
+import { packMessages } from '../../../protocol/core/wire/batch.ts'
+import { sendTo } from '../sockets/websocket.ts'
 
 /** Most members receive the same broadcast frames, so we remember the last result of packing. */
 export class PackCache {

@@ -2,7 +2,7 @@
 // platform stores a list of strings with each socket and can find sockets by them, so each tag
 // becomes `name:value`.
 
-import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
+import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 
 export interface Tags extends Omit<SocketCaller, 'grant'> {
   readonly version?: number

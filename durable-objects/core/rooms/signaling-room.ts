@@ -5,43 +5,43 @@
 // The machine (protocol/core/room/server/README.md) knows only members. connections.ts pairs each
 // member with its socket.
 
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
-import type { Lease } from '../../protocol/core/access/lease.ts'
-import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
-import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../protocol/core/base/json.ts'
-import { roomObjectName } from '../../protocol/core/base/names.ts'
-import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
-import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
+import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
+import type { Lease } from '../../../protocol/core/access/lease.ts'
+import type { PassSecrets } from '../../../protocol/core/admission/pass-secret.ts'
+import { DropCounts, type DropReason } from '../../../protocol/core/base/drops.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { parseJsonFields } from '../../../protocol/core/base/json.ts'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import { getSocketsPerAddressMax } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { memoized } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import {
   ROOM_SETTINGS,
   type RoomSettings,
   roomConfig,
-} from '../../protocol/core/room/server/config.ts'
+} from '../../../protocol/core/room/server/config.ts'
 import type {
   IpAllowance,
   RoomEffect,
   RoomInput,
-} from '../../protocol/core/room/server/host-interface.ts'
-import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import type { Endpoint, Member } from '../../protocol/core/room/server/member.ts'
-import { lastActivityMs } from '../../protocol/core/room/server/roster.ts'
-import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
+} from '../../../protocol/core/room/server/host-interface.ts'
+import { RoomMachine } from '../../../protocol/core/room/server/machine.ts'
+import type { Endpoint, Member } from '../../../protocol/core/room/server/member.ts'
+import { lastActivityMs } from '../../../protocol/core/room/server/roster.ts'
+import { JOIN_HEADER, NEW_PASS_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode, type JoinFrame, tryDecode } from '../../../protocol/core/wire/frames.ts'
+import { EdgeObject } from '../edge-object.ts'
+import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../feature.ts'
+import { renewedPassFrame } from '../pass-renewal.ts'
+import type { LeasedSockets } from '../sockets/leased-sockets.ts'
+import { SocketObject } from '../sockets/socket-object.ts'
+import type { Closure, SocketSettings } from '../sockets/sockets.ts'
+import { BAD_REQUEST, BUSY, type Upgrade } from '../sockets/upgrade.ts'
 import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
-import { EdgeObject } from './edge-object.ts'
-import type { BanTest, ObservedRoom, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
-import type { LeasedSockets } from './leased-sockets.ts'
-import { renewedPassFrame } from './pass-renewal.ts'
-import { SocketObject } from './socket-object.ts'
-import type { Closure, SocketSettings } from './sockets.ts'
-import { BAD_REQUEST, BUSY, type Upgrade } from './upgrade.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 

@@ -2,18 +2,18 @@
 // object's name says which server it runs. That server's code is loaded when the object starts, so
 // an isolate that has no such object never evaluates it.
 
-import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { SIGNALING_LIMITS } from '../../protocol/core/edge/compat/limits.ts'
+import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import {
   COMPAT_BINDING,
   parseCompatObjectName,
-} from '../../protocol/core/edge/compat/object-name.ts'
+} from '../../../protocol/core/edge/compat/object-name.ts'
+import { EdgeObject } from '../edge-object.ts'
+import { type AcceptResult, SocketObject } from '../sockets/socket-object.ts'
+import type { SocketSettings } from '../sockets/sockets.ts'
+import type { Upgrade } from '../sockets/upgrade.ts'
 import { CompatServer } from './compat-server.ts'
 import { CompatSockets } from './compat-sockets.ts'
-import { EdgeObject } from './edge-object.ts'
-import { type AcceptResult, SocketObject } from './socket-object.ts'
-import type { SocketSettings } from './sockets.ts'
-import type { Upgrade } from './upgrade.ts'
 
 type ServerClass = new (ctx: DurableObjectState, env: SocketSettings) => CompatServer
 
