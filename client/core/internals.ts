@@ -60,14 +60,13 @@ export { watchNetwork } from './base/page-events.ts'
 
 // Carrying the application's messages over another transport.
 export { Channels } from './channels/channels.ts'
-export { NO_ROOM } from './channels/messages.ts'
+export { NO_ROOM, runSchema, type SchemaResult } from './channels/messages.ts'
 export { distinctRecipients, sendToEach } from './channels/recipients.ts'
-export { runSchema, type SchemaResult } from './channels/run-schema.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'
 export { toContact } from './base/endpoint.ts'
-export { sendAbortedError } from './link/errors.ts'
+export { sendAbortedError } from './link/send-options.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 
 // The details of talking to an edge.

@@ -1,10 +1,6 @@
 // The interface between Durable Objects and features, which are the optional parts of the edge,
 // such as the blacklist and monitoring. A feature implements `ObjectFeature`, whose hooks the
 // objects call. `durable-objects/features.ts` lists the features.
-//
-// If the edge has access control, each socket has a *lease*, which says what its user may do and
-// until when. It may also have a *grant*, which identifies the user's token so that it can be
-// revoked.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -23,13 +19,13 @@ export interface ObjectFeature {
   configure?(option: unknown): void
   /** The feature's services, by name. service-object.ts runs each in a Durable Object. */
   readonly services?: Readonly<Record<string, ServiceClass>>
-  /** Imports the feature's `CompatServer`, when compat-object.ts starts one of its objects. */
+  /** Imports the feature's `CompatServer`, when compat/compat-object.ts starts one of its objects. */
   loadCompatServer?(): Promise<new (ctx: DurableObjectState, env: never) => object>
   /** Called when an object that clients connect to starts. */
   createPeerGuard?(host: SocketHost): PeerGuard
   /**
    * Says whether a grant has been revoked. If it is still valid, the feature must remember which
-   * object asked, and call its `recheckSockets` (socket-object.ts) at the user's next revocation.
+   * object asked, and call its `recheckSockets` (sockets/socket-object.ts) at the user's next revocation.
    */
   checkGrant?(question: GrantQuestion): Promise<GrantStatus>
   /** Returns undefined if the feature has nothing to do in this room. */

@@ -1,5 +1,5 @@
-// The streams of one link, which is the connection to one endpoint of a peer. This class runs the
-// streams machine (protocol/core/streams/machine.ts), and passes its effects to the open streams.
+// The streams of one link. This class runs the streams machine (protocol/core/streams/machine.ts),
+// and passes its effects to the open streams.
 //
 // channels/client-streams.ts ends the streams when:
 //
@@ -25,8 +25,7 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { ExtraConnections } from './extra-connections.ts'
 import type { RemoteWatcher } from './remote.ts'
-import { resetError, TIMED_OUT } from './reset-codes.ts'
-import { PeerStream, type StreamPort } from './stream.ts'
+import { PeerStream, resetError, type StreamPort, TIMED_OUT } from './stream.ts'
 
 export interface LinkStreamsOptions {
   readonly peer: PeerId

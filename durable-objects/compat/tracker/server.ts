@@ -1,7 +1,7 @@
-// One shard of a network's WebTorrent tracker. A *swarm* is the set of clients that have announced
-// the same info hash. Each shard has two roles: it holds some of the clients' sockets, and it owns
-// the swarms whose info hashes map to it. A request goes from the socket's shard to the swarm's
-// owner (`handle`), and frames for a client go back to the shard with its socket (`deliver`).
+// One shard of a network's WebTorrent tracker. Each shard has two roles: it holds some of the
+// clients' sockets, and it owns the swarms whose info hashes map to it. A request goes from the
+// socket's shard to the swarm's owner (`handle`), and frames for a client go back to the shard with
+// its socket (`deliver`).
 //
 // Nothing is written to storage, because each swarm membership is saved with its socket. After
 // hibernation, a shard rebuilds its swarms by asking all shards for their members
@@ -12,7 +12,6 @@ import {
   TRACKER_SHARDS,
   TRACKER_SWARMS_MAX,
 } from '../../../protocol/compat/tracker/limits.ts'
-import { type Membership, updateMembership } from '../../../protocol/compat/tracker/membership.ts'
 import {
   type Announce,
   type Answer,
@@ -21,20 +20,21 @@ import {
   parseTrackerRequest,
 } from '../../../protocol/compat/tracker/requests.ts'
 import {
+  type Membership,
   type SocketId,
   type SwarmCounts,
   type SwarmRequest,
   Swarms,
+  updateMembership,
 } from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { COMPAT_BINDING } from '../../../protocol/core/edge/compat/object-name.ts'
-import { CompatServer } from '../../core/compat-server.ts'
-import { CompatSockets } from '../../core/compat-sockets.ts'
+import { CompatServer, type ShardBindings, Shards } from '../../core/compat/compat-server.ts'
+import { CompatSockets } from '../../core/compat/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
-import { type ShardBindings, Shards } from '../../core/object-calls.ts'
-import type { AcceptResult } from '../../core/socket-object.ts'
-import type { SocketSettings } from '../../core/sockets.ts'
-import type { Upgrade } from '../../core/upgrade.ts'
+import type { AcceptResult } from '../../core/sockets/socket-object.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import type { Upgrade } from '../../core/sockets/upgrade.ts'
 
 /**
  * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm

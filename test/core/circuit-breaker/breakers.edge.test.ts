@@ -2,11 +2,11 @@
 // are tested in test/mail/edge/breakers.edge.test.ts.
 
 import { describe, expect, it, vi } from 'vitest'
-import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
+import { SignalingRoom } from '../../../durable-objects/core/rooms/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { createJoinFrame, refusedFor, RoomSocket, upgrade } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { createSubprotocols } from '../../support/passes.ts'
 

@@ -3,6 +3,8 @@
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
+import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
+import { FRAME, SESSION_BYTES } from '../../wire/frame-registry.ts'
 
 // ---- size ---------------------------------------------------------------------------------------
 
@@ -79,7 +81,7 @@ export const LEFT_MEMBERS_MAX = 256
  */
 export const TIME_LEAD_MAX_MS = 60_000
 
-/** Maximum length of a *note*: the ASCII text in an attachment that holds the room's metrics. */
+/** Maximum length of a member's note. */
 export const NOTE_LENGTH_MAX = 7 * KIB
 
 /** How many bytes the room replays to one peer. Beyond that, its connections get no replay. */
@@ -163,7 +165,7 @@ export const BYTES_BURST = 8 * MIB
  * member must read all of them or lose its socket, so no peer may write faster than a 2 Mbit/s
  * downlink can read.
  */
-export const APPEND_BYTE_FACTOR = 16
+const APPEND_BYTE_FACTOR = 16
 
 export const TOKEN_COST = {
   /** The cost of a message of any size, which mainly reflects the time to wake the object. */
@@ -178,9 +180,38 @@ export const TOKEN_COST = {
    * allows six per second.
    */
   delivery: 1 / 64,
-  /** The cost of a new ticket for opening sockets, which takes a few HMACs. Needed once an hour. */
+  /** The cost of a new pass, which takes a few HMACs. Needed once an hour. */
   pass: 20,
 } as const
+
+// The room enforces these costs, and clients use the same functions to stay within the limits.
+
+/** The tokens that a frame costs on top of the message that carries it. */
+export function extraTokenCost(frame: Uint8Array, memberCount: () => number): number {
+  switch (frame[0]) {
+    case FRAME.append:
+    case FRAME.broadcast:
+    case FRAME.metadata:
+    case FRAME.sweep:
+      return TOKEN_COST.delivery * memberCount()
+
+    case FRAME.awaiting:
+      // Each endpoint that the frame lists costs as much as one delivery.
+      return (TOKEN_COST.delivery * frame.length) / (PEER_ID_BYTES + SESSION_BYTES)
+
+    case FRAME.passWanted:
+      return TOKEN_COST.pass
+
+    default:
+      return 0
+  }
+}
+
+/** The bandwidth that a frame costs on top of its length. */
+export function extraByteCost(frame: Uint8Array): number {
+  const isReadByAll = frame[0] === FRAME.append || frame[0] === FRAME.metadata
+  return isReadByAll ? (APPEND_BYTE_FACTOR - 1) * frame.length : 0
+}
 
 /**
  * How many rate-limited messages we tolerate before closing the socket as `flooding`. Clients know

@@ -31,7 +31,6 @@ import {
 } from '../../wire/frame-registry.ts'
 import { encode, type Frame, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
-import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   IpAllowance,
@@ -43,6 +42,8 @@ import type {
 import {
   APPEND_BYTES_MAX,
   CREDENTIALS_BYTES_MAX,
+  extraByteCost,
+  extraTokenCost,
   HELLO_BYTES_MAX,
   METADATA_BYTES_MAX,
   PROBE_INTERVAL_MS,
@@ -67,8 +68,7 @@ const HIBERNATION_DELAY_MS = 10_000
 
 interface RoomOptions {
   /**
-   * A *group* is a hidden room in which peers choose their neighbours. There, the edge puts a few
-   * bytes in front of each member's metadata that say where it connects from: its *origin*.
+   * In a group, the edge puts each member's origin in front of its metadata (../origin.ts).
    */
   readonly isGroup?: boolean
 }

@@ -1,5 +1,5 @@
-// What a room knows about one member, and the binary *record* in which that survives hibernation:
-// in the attachment of the member's socket, or in a stored row while it has none.
+// What a room knows about one member, and the binary record in which that survives hibernation: in
+// the attachment of the member's socket, or in a stored row while it has none.
 
 import * as t from '../../base/basic-codecs.ts'
 import { equalBytes } from '../../base/bytes.ts'
@@ -226,4 +226,18 @@ export function unpackMember(bytes: Uint8Array): Member | undefined {
     accessFrame: details.accessFrame.slice(),
     tail,
   }
+}
+
+/**
+ * A member's address in a room consists of its slot and two bytes of its session id. The slot is an
+ * index into the room's member table. The session bytes prevent frames for a former member from
+ * reaching the next member that gets the same slot.
+ */
+export function memberAddress(slot: number, session: Uint8Array): number {
+  const sessionTag = ((session[0] ?? 0) << 8) | (session[1] ?? 0)
+  return ((slot << 16) | sessionTag) >>> 0
+}
+
+export function addressSlot(address: number): number {
+  return address >>> 16
 }

@@ -1,0 +1,87 @@
+// Checks whether the token that admitted a socket has been revoked. The sockets of each object pass
+// grants to this class, which asks the feature that can revoke tokens. The same call registers this
+// object with that feature, so that the object is notified of the user's next revocation.
+//
+// To keep joins fast, an object accepts the socket first and checks afterwards. No revocation is
+// missed: one that happens before the check determines its result, and one that happens after the
+// check finds this object registered.
+
+import type { Grant, GrantStatus } from '../../../protocol/core/access/grant.ts'
+import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { EdgeObject } from '../edge-object.ts'
+import type { GrantQuestion } from '../feature.ts'
+import { logFailure } from '../log-failure.ts'
+import { retryOnce } from '../object-calls.ts'
+
+/**
+ * How to close a socket whose grant is not valid. `token-expired` makes the client fetch a new
+ * token, and `edge-busy` makes it try again later.
+ */
+export const REFUSAL_BY_GRANT_STATUS = { revoked: 'token-expired', busy: 'edge-busy' } as const
+
+export class GrantChecks {
+  readonly #context: Omit<GrantQuestion, 'grant'>
+  /** The checks that have no answer yet. One is outdated if its user has had a revocation since. */
+  readonly #pending = new Set<{ readonly userId: string; isOutdated: boolean }>()
+
+  /** `binding` is that of the object's class, through which a revocation reaches the object. */
+  constructor(ctx: DurableObjectState, env: object, binding: string, network: string) {
+    const object = { binding, name: ctx.id.name ?? '' }
+    this.#context = { env: env as ServiceEnv, network, object }
+  }
+
+  /**
+   * Resolves to the grant's status, and never rejects. If the check fails, the status is `busy`,
+   * which tells the client to try again.
+   */
+  async fetchStatus(grant: Grant): Promise<GrantStatus> {
+    for (;;) {
+      const check = { userId: grant.userId, isOutdated: false }
+      this.#pending.add(check)
+
+      const status = await this.#requestStatus(grant)
+      this.#pending.delete(check)
+
+      // If one of the user's tokens was revoked while we waited, an answer of `valid` may be out of
+      // date, so we ask again. Any other answer is final.
+      if (status !== 'valid' || !check.isOutdated) {
+        return status
+      }
+    }
+  }
+
+  /**
+   * Call this when one of a user's tokens is revoked. That user's pending checks may have been
+   * answered just before the revocation, so they are marked to be repeated.
+   */
+  noteRevocation(userId: string): void {
+    for (const check of this.#pending) {
+      if (check.userId === userId) {
+        check.isOutdated = true
+      }
+    }
+  }
+
+  async #requestStatus(grant: Grant): Promise<GrantStatus> {
+    const { checkGrant } = EdgeObject.features.find((feature) => feature.checkGrant) ?? {}
+
+    if (checkGrant === undefined) {
+      return 'valid'
+    }
+
+    try {
+      return await retryOnce(() => checkGrant({ ...this.#context, grant }))
+    } catch (error) {
+      // A check fails when Cloudflare's write quota is used up, but rooms must keep working.
+      // Treating the grant as valid is safe: a revoked grant would have been refused without a
+      // write, and no new revocation can be stored until the quota resets.
+      if (findQuotaProblem(error) !== undefined) {
+        return 'valid'
+      }
+
+      logFailure("a socket's access could not be checked", error)
+      return 'busy'
+    }
+  }
+}

@@ -1,0 +1,131 @@
+// The base class of the Durable Objects that clients connect to. It handles WebSocket upgrades, and
+// passes close events and the Worker's access checks on to the object's `Sockets`. A subclass
+// provides `sockets`, decides in `accept` whether to take a new socket, and handles messages.
+
+import type { RevokedUser } from '../../../protocol/core/access/grant.ts'
+import type { Lease } from '../../../protocol/core/access/lease.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
+import { EdgeObject } from '../edge-object.ts'
+import type { Refusal } from '../feature.ts'
+import { tracedFetch } from '../tracing.ts'
+import type { RenewalOutcome } from './leased-sockets.ts'
+import type { SocketBans, SocketSettings } from './sockets.ts'
+import { Upgrade } from './upgrade.ts'
+
+/** What this class needs of `LeasedSockets` or `CompatSockets`. */
+interface ObjectSockets {
+  readonly bans: SocketBans
+  handleClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void
+  hasSocketsOf(userId: string): boolean
+  recheckSockets(user: RevokedUser): boolean | Promise<boolean>
+
+  // A lease is a socket's time-limited access. Third-party clients have none, and lack these two.
+  closeExpired?(): void
+  renew?(id: string, lease: Lease): Promise<RenewalOutcome>
+}
+
+/** A custom response, a refusal, or undefined if the socket was accepted. */
+export type AcceptResult = Response | Refusal | undefined
+
+/** Only the Worker calls `fetch`, after it has admitted the client. */
+export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
+  protected abstract readonly sockets: ObjectSockets
+  /**
+   * The name used in the object's trace spans. The name of the class itself does not survive
+   * minification.
+   */
+  protected abstract readonly className: string
+
+  /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
+  protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
+
+  /** Called when a new socket is refused for any reason. */
+  protected onRefused(_refusal: Refusal): void {}
+
+  /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
+  override fetch(request: Request): Response | Promise<Response> {
+    return tracedFetch(this.ctx, this.env, this.className, request, () =>
+      this.#handleUpgrade(request),
+    )
+  }
+
+  #handleUpgrade(request: Request): Response | Promise<Response> {
+    this.sockets.closeExpired?.()
+
+    const upgrade = new Upgrade(request)
+    return andThen(this.#acceptUnlessBanned(upgrade), (result) => this.#respond(upgrade, result))
+  }
+
+  #acceptUnlessBanned(upgrade: Upgrade): AcceptResult | Promise<AcceptResult> {
+    return andThen(this.#findBan(upgrade), (ban) => ban ?? this.accept(upgrade))
+  }
+
+  #findBan({ caller, isWaypost }: Upgrade): Refusal | undefined | Promise<Refusal | undefined> {
+    // Third-party clients cannot read a refusal frame. `CompatSockets` therefore accepts their
+    // sockets first, and then closes those that are banned.
+    if (!isWaypost || !caller.peer) {
+      return undefined
+    }
+
+    const peer = fromBase64url(caller.peer)
+    return peer && this.sockets.bans.guards.checkPeer(peer)
+  }
+
+  #respond(upgrade: Upgrade, result: AcceptResult): Response {
+    if (result instanceof Response) {
+      return result
+    }
+
+    if (result !== undefined) {
+      this.onRefused(result)
+      upgrade.refuse(result)
+    }
+
+    return upgrade.response()
+  }
+
+  override webSocketClose(
+    socket: WebSocket,
+    code: number,
+    reason: string,
+    wasClean: boolean,
+  ): void {
+    this.sockets.closeExpired?.()
+    this.sockets.handleClose(socket, code, reason, wasClean)
+  }
+
+  override webSocketError(socket: WebSocket): void {
+    this.webSocketClose(socket, CLOSE_ABNORMAL, '', false)
+  }
+
+  /**
+   * Called by the Worker, after it has checked a client's access again. Resolves to false if the
+   * object finds that the token has been revoked, which the Worker may not know yet.
+   */
+  async renewLease(id: string, lease: Lease): Promise<boolean> {
+    const outcome = await this.sockets.renew?.(id, lease)
+    return outcome !== 'revoked'
+  }
+
+  /** Lets the feature that revokes tokens find out whether it must keep track of this object. */
+  hasSocketsOf(userId: string): boolean {
+    return this.sockets.hasSocketsOf(userId)
+  }
+
+  /**
+   * Called when one of a user's tokens has been revoked. It makes the user's sockets prove their
+   * access again, and returns true if the user has sockets here.
+   */
+  recheckSockets(user: RevokedUser): boolean | Promise<boolean> {
+    return this.sockets.recheckSockets(user)
+  }
+}
+
+/** Like `then`, but calls `next` synchronously if the value is not a promise. */
+function andThen<In, Out>(
+  value: In | Promise<In>,
+  next: (value: In) => Out | Promise<Out>,
+): Out | Promise<Out> {
+  return value instanceof Promise ? value.then(next) : next(value)
+}
