@@ -8,7 +8,7 @@ import {
   LOAD_FACTOR_MAX,
   type Strategy,
   type Target,
-} from '../../protocol/dht/balancing-strategies.ts'
+} from '../../protocol/dht/balancer.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
 import { byScore, STRATEGIES } from './strategies.ts'

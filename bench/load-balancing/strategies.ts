@@ -4,11 +4,11 @@ import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 import {
   type Caller,
-  STRATEGIES as PRODUCT_STRATEGIES,
   pickWeighted,
+  STRATEGIES as PRODUCT_STRATEGIES,
   type Strategy,
   type Target,
-} from '../../protocol/dht/balancing-strategies.ts'
+} from '../../protocol/dht/balancer.ts'
 
 export const STRATEGIES = { ...PRODUCT_STRATEGIES, 'power-of-two': powerOfTwo }
 

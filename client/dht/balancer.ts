@@ -11,9 +11,10 @@ import {
   type AttemptOutcome,
   type BalancedPeer,
   type BalancedRequest,
+  type BalancerStrategy,
   LoadBalancer,
+  STRATEGIES,
 } from '../../protocol/dht/balancer.ts'
-import { type BalancerStrategy, STRATEGIES } from '../../protocol/dht/balancing-strategies.ts'
 import { isCapability } from '../../protocol/dht/records/announcement.ts'
 import {
   type ApplicationRoom,

@@ -7,7 +7,7 @@ import { createLink, createNode, decode, encode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { computeDigest } from '../../protocol/dht/crypto/digest.ts'
+import { computeDigest } from '../../protocol/dht/crypto/record-signature.ts'
 import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
 import {
   type ContentAddress,

@@ -1,7 +1,6 @@
-// The Durable Object that hosts one shard of the distributed hash table (DHT). A shard stores the
-// records whose keys begin with its prefix, and the Worker passes it clients' requests through
-// `execute`. A shard that grows too large or too busy *splits*: its two children take over longer
-// prefixes, and ask their parent for the records from before the split.
+// The Durable Object that hosts one shard of the distributed hash table (DHT). The Worker passes it
+// clients' requests through `execute`, and its children ask it for the records from before its
+// split.
 //
 // The state machine in protocol/dht/shard/machine.ts makes all decisions. This class provides it
 // with storage and an alarm, and forwards its calls to the parent shard. Cloudflare holds back

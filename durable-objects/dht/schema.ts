@@ -1,9 +1,6 @@
 // The tables of a DHT shard. `npm run migrations` generates the SQL in migrations/ from this file,
 // and a test checks that they match.
 //
-// A *shard* stores the keys that begin with one prefix. When it grows too large, it *splits* into
-// two children, which take the new writes and fall back to their parent for older records.
-//
 // Cloudflare charges per row written, and a secondary index or a row id would double the writes per
 // record. So there are no such indexes, and scripts/migrations.ts adds WITHOUT ROWID to the SQL.
 // That makes the file larger (8.8 KB for a 5.3 KB row), which costs far less than the writes would.

@@ -1,32 +1,28 @@
 // The storage of a DHT shard in SQLite. The shard's state machine uses it through the `ShardStore`
 // interface, which documents the methods. The tables are in schema.ts and the SQL in statements.ts.
 // The first write creates the tables, and until then the shard is empty.
-//
-// A record's *slot* is its kind, such as a value or an announcement, and is stored as an index into
-// `SLOTS`. A *provider* is a peer that offers the content for a key, and a *head* is the signed
-// part of a provider's list of keys.
 
 import { asc, sum } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
-import type {
-  DeletedRow,
-  HeadRow,
-  LookupKind,
-  ProviderId,
-  ProviderRow,
-  RecordId,
-  RecordRow,
-  ShardState,
-  ShardStore,
-  ShardUsage,
-  Slot,
-  Split,
-  SweepCursor,
-  SweptRows,
+import {
+  type DeletedRow,
+  type HeadRow,
+  type LookupKind,
+  type ProviderId,
+  type ProviderRow,
+  type RecordId,
+  type RecordRow,
+  type ShardState,
+  type ShardStore,
+  type ShardUsage,
+  type Slot,
+  SLOTS,
+  type Split,
+  type SweepCursor,
+  type SweptRows,
 } from '../../protocol/dht/shard/types.ts'
-import { SLOTS } from '../../protocol/dht/shard/types.ts'
 import type { Key } from '../../protocol/dht/types.ts'
 import { PreparedTables } from '../core/tables.ts'
 import { migrations } from './migrations/index.ts'

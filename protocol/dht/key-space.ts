@@ -1,6 +1,4 @@
-// Key arithmetic for the DHT: prefixes (written as strings of zeros and ones), XOR distances, and
-// the names of shards. A *shard* is the Durable Object that stores the keys with one prefix. When
-// it splits, its two children have prefixes that are one bit longer.
+// Key arithmetic for the DHT: prefixes, XOR distances, and the names of shards.
 
 import { isNetworkName } from '../core/base/names.ts'
 import { isRegion, type Region } from '../core/edge/regions.ts'

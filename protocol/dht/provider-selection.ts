@@ -1,7 +1,6 @@
-// Chooses which providers of a DHT key to return, and which to evict when the key has too many. A
-// *provider* is a peer that has declared that it can supply the key's content. Providers choose the
-// creation time and lifetime of their own entries, so the selection must not favour newer or
-// longer-lived entries.
+// Chooses which providers of a key to return, and which to evict when the key has too many.
+// Providers choose the creation time and lifetime of their own entries, so the selection must not
+// favour newer or longer-lived entries.
 
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { shuffled } from '../core/base/random.ts'

@@ -1,6 +1,6 @@
 // An in-memory LRU cache of DHT records, so that popular keys do not have to be read repeatedly
-// from the Durable Objects (*shards*) that store them. Values are immutable and stay until they
-// expire. Signed records can be replaced, so they are cached for only a few seconds.
+// from their shards. Values are immutable and stay until they expire. Signed records can be
+// replaced, so they are cached for only a few seconds.
 
 import { toMapKey } from '../core/base/encoding.ts'
 import { VALUE_TAG } from './records/record.ts'

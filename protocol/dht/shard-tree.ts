@@ -1,10 +1,8 @@
-// Tracks how the DHT's shards have split. A *shard* is the Durable Object that stores the keys with
-// one prefix, written as a string of '0' and '1'. The DHT starts with sixteen shards, the `ROOTS`.
-// A shard that grows splits into two children, and only those that have not split, the *leaves*,
-// accept writes. Each shard knows the splits below it, and callers learn them from its redirects.
+// Tracks how the DHT's shards have split. Each shard knows the splits below it, and callers learn
+// them from its redirects.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
-import { bitAt, leadingBits, ROOTS, rootPrefix } from './key-space.ts'
+import { bitAt, leadingBits, rootPrefix, ROOTS } from './key-space.ts'
 import type { ShardSite } from './sites.ts'
 import type { Key, Moved } from './types.ts'
 

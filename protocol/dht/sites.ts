@@ -1,8 +1,6 @@
-// Reads the setting that replicates the DHT across regions, and orders those regions by distance.
-// Each region is a "site", which has its own Durable Objects (shards) and eventually holds every
-// record.
+// Reads the setting that replicates the DHT across regions, and orders those sites by distance.
 
-import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
+import { isRegion, milesBetween, type Region, REGIONS } from '../core/edge/regions.ts'
 import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
 
 export interface ShardSite {

@@ -1,9 +1,4 @@
 // Records, requests and answers of the DHT, which README.md describes.
-//
-// A record is a value (stored under its hash), a name or an announcement (signed by a peer), or an
-// IPNS record. A "provider" is a peer that lists the keys whose content it serves. It signs only
-// the list's "head", which holds the Merkle root of the keys, so that each key can be proved alone.
-// At the edge, a "shard" stores the keys that begin with one prefix, and splits when it grows.
 
 import type { DropReason } from '../core/base/drops.ts'
 

@@ -5,9 +5,9 @@ import {
   type Attempt,
   type BalancedPeer,
   type BalancedRequest,
+  type BalancerStrategy,
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
-import type { BalancerStrategy } from '../../protocol/dht/balancing-strategies.ts'
 import { Random } from '../sim/random.ts'
 
 class Caller {

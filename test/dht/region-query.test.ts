@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { parseShardName, ROOTS, shardObjectName } from '../../protocol/dht/key-space.ts'
-import { RegionQuery } from '../../protocol/dht/region-query.ts'
+import { RegionQuery } from '../../protocol/dht/shard-query.ts'
 import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, ONE_SITE, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'

@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeValue } from '../../protocol/dht/records/record.ts'
-import { cacheIfValue, valueCacheUrl } from '../../workers/dht/value-cache.ts'
+import { cacheIfValue, valueCacheUrl } from '../../workers/dht/verified-requests.ts'
 import {
   fetchEdge,
   newPeer,

@@ -1,9 +1,6 @@
 // Adds a sample of the network's peers to /v1/bootstrap, for clients that are looking for other
 // peers and edges. The sample contains only peers that have published an announcement, drawn from
-// as many regions as possible.
-//
-// An *announcement* is a signed record in the DHT in which a peer lists its addresses. The sample
-// is served only by an edge that is open to everyone.
+// as many regions as possible. It is served only by an edge that is open to everyone.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

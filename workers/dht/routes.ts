@@ -1,14 +1,14 @@
 // The DHT's HTTP API, for storing and fetching records, finding the peers closest to a key, and
 // listing a key's providers. Reads need no pass. Writes are verified before they reach a shard.
-//
-// A record is either an immutable *value*, stored under its own digest, or a signed record, which
-// its owner can replace. A *provider* of a key is a peer that offers the key's content. The
-// handlers only translate between HTTP and the requests of the DHT.
 
+import { CID } from 'multiformats/cid'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { type Region, REGIONS } from '../../protocol/core/edge/regions.ts'
+import { isPeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import {
   DHT_CLOSEST_MAX,
   DHT_PROVIDERS_ANSWERED_MAX,
@@ -21,11 +21,18 @@ import {
 } from '../../protocol/dht/records/provider-list.ts'
 import {
   encodeValue,
+  readValue,
   RECORD_BYTES_MAX,
   RECORD_TYPE,
-  readValue,
 } from '../../protocol/dht/records/record.ts'
-import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
+import {
+  BLAKE3,
+  type DhtAnswer,
+  type DhtRefusal,
+  type HashCode,
+  type Key,
+  SHA2_256,
+} from '../../protocol/dht/types.ts'
 import { cacheScope } from '../core/access/authorization.ts'
 import { hash } from '../core/admission-context.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
@@ -34,7 +41,6 @@ import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { getRequestRegion } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { getMediaType } from '../core/validation.ts'
-import { type ParsedKey, parseKey } from './record-keys.ts'
 import { queryShard } from './shard-client.ts'
 import { readThroughCaches, verifyAndWrite, type WriteRequest } from './verified-requests.ts'
 
@@ -378,4 +384,32 @@ async function storeAndRespond(c: EdgeContext, request: WriteRequest): Promise<R
   const { expiresAtMs, isNew } = answer
   const body: s.TypeOf<typeof Stored> = { expiresAt: expiresAtMs, isNew }
   return c.json(body, isNew ? 201 : 200)
+}
+
+// ---- the key in a path, which may be a CID, a PeerId or a bare multihash
+
+export interface ParsedKey {
+  readonly key: Key
+  /** The hash function, if the key is a digest. */
+  readonly hashCode: HashCode
+}
+
+/** Returns undefined if the text is not a valid key or uses an unsupported hash function. */
+export function parseKey(text: string): ParsedKey | undefined {
+  // PeerIds and the keys of name records are bare multihashes rather than CIDs.
+  if (isPeerId(text)) {
+    return { key: parsePeerId(text), hashCode: SHA2_256 }
+  }
+
+  const { code, digest } = parseCid(text)?.multihash ?? {}
+  if (digest?.length !== KEY_BYTES || (code !== SHA2_256 && code !== BLAKE3)) {
+    return undefined
+  }
+
+  return { key: digest, hashCode: code }
+}
+
+/** Returns undefined if the text is not a CID. */
+export function parseCid(text: string): CID | undefined {
+  return unlessThrown(() => CID.parse(text))
 }

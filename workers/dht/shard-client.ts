@@ -1,22 +1,20 @@
 // Sends requests to a network's shards, starting with the region nearest to the caller. Each
 // isolate caches the shard tree, and learns about new splits from redirects.
 //
-// A *shard* is a Durable Object that stores a range of the DHT's keys. A full shard splits, so the
-// shards form a tree. Each region has its own copy of the DHT, which is called a *site*.
-//
 // `RegionQuery` and `ShardQuery` decide which shards to call, and do no I/O. This file makes their
 // calls in rounds and feeds the answers back, until every request has its answer.
 
+import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
-import { costOfRequests } from '../../protocol/dht/cost.ts'
-import { shardObjectName } from '../../protocol/dht/key-space.ts'
-import { RegionQuery } from '../../protocol/dht/region-query.ts'
-import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
+import { rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
+import { DHT_CLOSEST_MAX, DHT_TTL_SECONDS_MAX } from '../../protocol/dht/limits.ts'
+import { RegionQuery, type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { CachedShardTrees } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, readSites, type ShardSite } from '../../protocol/dht/sites.ts'
 import {
+  type ClosestRequest,
   type DhtAnswer,
   refusal,
   type ShardAnswer,
@@ -26,7 +24,7 @@ import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { getRequestRegion } from '../core/region.ts'
-import { forgetClosestPeers, queryClosest } from './closest-cache.ts'
+import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {
   /** Resolves to one answer per request, in the same order. */
@@ -167,7 +165,7 @@ async function callShard(
     const answers = await send(requests)
     // The write may be a new announcement, which the cached list of peers would lack.
     if (requests.some(({ kind }) => kind === 'put')) {
-      forgetClosestPeers(name)
+      peerLists.delete(name)
     }
 
     return answers
@@ -178,5 +176,113 @@ async function callShard(
 
     logFailure('calling a shard of the DHT')(error)
     return undefined
+  }
+}
+
+// ---- each shard's list of announced peers -------------------------------------------------------
+
+/**
+ * Maximum delay before a peer that announced itself through another isolate appears in the result
+ * of `closest`.
+ */
+const PEER_LIST_CACHE_MS = 60_000
+const PEER_LISTS_CACHED_MAX = 64
+
+interface PeerList {
+  /** The request that the shard was asked. */
+  readonly request: ClosestRequest
+  readonly answer: ShardAnswer | undefined
+}
+
+/** Caches each shard's last answer to `closest`, by the shard's object name. */
+const peerLists = new SharedLoads<PeerList>('a shard of the DHT', PEER_LISTS_CACHED_MAX)
+
+/**
+ * A shard with few peers returns all of them for any key, so its answer can be reused. Otherwise,
+ * each search in a small network would cost a request to every shard. The peers may be in any order
+ * and exceed the request's limit, because `ShardQuery` sorts and trims them.
+ */
+export async function queryClosest(
+  shardName: string,
+  request: ClosestRequest,
+  send: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
+): Promise<readonly ShardAnswer[]> {
+  const load = async () => {
+    const [answer] = await send([{ ...request, limit: DHT_CLOSEST_MAX }])
+    return { atMs: Date.now(), value: { request, answer } }
+  }
+
+  const cached = await peerLists
+    .get(shardName, PEER_LIST_CACHE_MS, load)
+    .catch((error: unknown) => {
+      // The query retries a failed call, which must then reach the shard.
+      peerLists.delete(shardName)
+      throw error
+    })
+
+  const { answer } = cached
+  if (answer === undefined) {
+    return send([request])
+  }
+
+  const wasLoadedForThisRequest = cached.request === request
+  const listsAllPeers = answer.kind === 'closest' && answer.records.length < DHT_CLOSEST_MAX
+  if (wasLoadedForThisRequest || listsAllPeers) {
+    return [answer]
+  }
+
+  // The cached answer is for another search, and may lack the peers closest to our key.
+  return send([request])
+}
+
+// ---- what writes cost the edge's budget, including the deletion of the records when they expire -
+
+/** A record is written once and deleted once. */
+const ROWS_PER_RECORD = 2
+/**
+ * Extra rows written in each shard that a request touches. The shard updates the owner's usage,
+ * sets an alarm and reports metrics, both when it stores a record and when it deletes it. The
+ * number was measured with isolated writes, which is the worst case.
+ */
+const ROWS_PER_SHARD = 8
+/** Space taken by a row's keys and timestamps. */
+const ROW_BYTES = 160
+/**
+ * On disk, a table without row ids takes 1.7 times the size of its rows
+ * (durable-objects/dht/schema.ts).
+ */
+const DISK_FACTOR = 1.7
+/** Maximum lifetime of any record, in days. */
+const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
+
+/**
+ * Returns the cost of the requests when each record is stored in `copies` regions. Reads are not
+ * charged to the budget.
+ */
+export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
+  let rows = 0
+  let bytes = 0
+
+  for (const request of requests) {
+    if (request.kind === 'put') {
+      rows += ROWS_PER_RECORD + ROWS_PER_SHARD
+      bytes += ROW_BYTES + request.record.bytes.length
+    } else if (request.kind === 'provide') {
+      for (const { path } of request.keys) {
+        rows += ROWS_PER_RECORD
+        bytes += ROW_BYTES + path.length
+      }
+
+      // Each shard stores its own copy of the list's head.
+      const shardCount = new Set(request.keys.map(({ key }) => rootPrefix(key))).size
+      rows += shardCount * (ROWS_PER_RECORD + ROWS_PER_SHARD)
+      bytes += shardCount * (ROW_BYTES + request.head.bytes.length)
+    }
+  }
+
+  return {
+    rows: rows * copies,
+    bytes: Math.ceil(bytes * DISK_FACTOR) * copies,
+    retentionDays: RETENTION_DAYS,
   }
 }

@@ -1,27 +1,31 @@
-// Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards.
-// Reads try the isolate's memory, then the data centre's cache, and finally the shards. Each step
-// is about a hundred times slower than the previous step.
-//
-// *Shards* are the Durable Objects that store the DHT. They hold immutable *values*, and *signed
-// records* that their owners can replace, such as names and the announcements of peers' addresses.
+// Handles DHT requests on behalf of the routes. Writes are verified here, so that shards spend no
+// time on signatures, and are then sent to the shards. Reads try the isolate's memory, then the
+// data centre's cache, and finally the shards. Each step is about a hundred times slower than the
+// previous step.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import { createAddressTag } from '../../protocol/dht/address-tag.ts'
-import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
-import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
+import { verifyProviderList } from '../../protocol/dht/crypto/provider-list.ts'
+import { type VerifyingSuite, verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
+import { type CacheableRecord, RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
+import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
+import { createAddressTag } from '../../protocol/dht/shard/quota.ts'
 import {
   type DhtAnswer,
+  type DhtRefusal,
   type DhtRequest,
   isDhtRefusal,
+  type Key,
   refusal,
   type ShardRequest,
 } from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
+import { logFailure } from '../core/metrics/log.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
 import { getRequestRegion } from '../core/region.ts'
 import { queryShard } from './shard-client.ts'
-import { cacheIfValue, readCachedValue } from './value-cache.ts'
 
 /**
  * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's
@@ -125,4 +129,127 @@ export async function withAddressTag(c: EdgeContext, request: ShardRequest): Pro
   }
 
   return { ...request, addressTag: createAddressTag(addressHash, getRequestRegion(c.req.raw)) }
+}
+
+/**
+ * Verifies a write from `sender`, the peer that the edge has authenticated. A peer may store name
+ * records that other peers signed, and these count against its own quota. Announcements and
+ * provider lists must be signed by the sender itself.
+ */
+export async function verifyWrite(
+  suite: VerifyingSuite,
+  request: WriteRequest,
+  sender: Uint8Array,
+  nowMs: number,
+): Promise<ShardRequest | DhtRefusal> {
+  switch (request.kind) {
+    case 'put': {
+      const record = await verifyRecord(suite, request.record, request.key, nowMs)
+      if (isDhtRefusal(record)) {
+        return record
+      }
+
+      if (record.kind === 'announcement' && !equalBytes(record.peer, sender)) {
+        return 'wrong-key'
+      }
+
+      return { kind: 'put', record, owner: sender }
+    }
+
+    case 'provide': {
+      const verified = await verifyProviderList(suite, request.list, nowMs)
+      if (isDhtRefusal(verified)) {
+        return verified
+      }
+
+      if (!equalBytes(verified.head.peer, sender)) {
+        return 'wrong-key'
+      }
+
+      return { kind: 'provide', head: verified.head, keys: verified.keys }
+    }
+  }
+}
+
+// ---- the data centre's cache, which holds only values, because signed records can be replaced ---
+
+/**
+ * After an error, the data centre's cache is bypassed for this long. Some deployments have no
+ * cache, and trying it on every request would waste time.
+ */
+const BYPASS_MS = 60_000
+
+const EXPIRES_AT_HEADER = 'X-Expires-At'
+/**
+ * If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is
+ * bypassed until this time.
+ */
+let bypassUntilMs = 0
+
+/**
+ * Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses.
+ */
+export function valueCacheUrl(network: string, key: Key): string {
+  return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
+}
+
+export async function readCachedValue(
+  network: string,
+  key: Key,
+  nowMs: number,
+): Promise<CacheableRecord | undefined> {
+  if (nowMs < bypassUntilMs) {
+    return undefined
+  }
+
+  try {
+    const response = await caches.default.match(valueCacheUrl(network, key))
+    if (response === undefined) {
+      return undefined
+    }
+
+    const expiresAtMs = Number(response.headers.get(EXPIRES_AT_HEADER))
+    const bytes = new Uint8Array(await response.arrayBuffer())
+    const isValue = bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+    const isUsable = isValue && expiresAtMs > nowMs
+
+    return isUsable ? { kind: 'record', expiresAtMs, bytes } : undefined
+  } catch (error) {
+    bypassAfterError(error, nowMs)
+    return undefined
+  }
+}
+
+/**
+ * Stores a value in the cache. Returns undefined without doing anything for signed records and for
+ * values that are about to expire.
+ */
+export function cacheIfValue(
+  network: string,
+  key: Key,
+  record: CacheableRecord,
+  nowMs: number,
+): Promise<void> | undefined {
+  const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)
+  const isValue = record.bytes[0] === VALUE_TAG
+  if (!isValue || secondsLeft < 1 || nowMs < bypassUntilMs) {
+    return undefined
+  }
+
+  // `public` is safe even on a closed edge. Only this Worker reads the entry, after its own access
+  // check, and these headers never reach a client.
+  const headers = {
+    'Cache-Control': `public, max-age=${secondsLeft}`,
+    [EXPIRES_AT_HEADER]: `${record.expiresAtMs}`,
+  }
+  const response = new Response(record.bytes.slice(), { headers })
+
+  return caches.default
+    .put(valueCacheUrl(network, key), response)
+    .catch((error) => bypassAfterError(error, nowMs))
+}
+
+function bypassAfterError(error: unknown, nowMs: number): void {
+  bypassUntilMs = nowMs + BYPASS_MS
+  logFailure("using the data centre's cache for the DHT")(error)
 }

@@ -12,10 +12,12 @@ import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
-import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
-import { toRoomName } from '../../../protocol/dht/mesh/discovery/room-names.ts'
-import type { RoomPrefix } from '../../../protocol/dht/mesh/discovery/room-view.ts'
-import type { DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+} from '../../../protocol/dht/mesh/discovery/machine.ts'
+import { type RoomPrefix, toRoomName } from '../../../protocol/dht/mesh/discovery/rooms.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
 import {
   type Endpoint,

@@ -1,7 +1,6 @@
-// Signs and verifies provider lists, in which a peer declares the DHT keys of the content that it
-// can supply. A single signature covers the Merkle root of all keys in a list. The edge receives
-// and verifies the whole list, while a reader only needs one key and its Merkle path. The signed
-// part of a list, which is everything except the keys, is its "head".
+// Signs and verifies provider lists. A single signature covers the Merkle root of all keys in a
+// list. The edge receives and verifies the whole list, while a reader only needs the head, one key
+// and its Merkle path.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'

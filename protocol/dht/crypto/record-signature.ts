@@ -1,25 +1,30 @@
-// Signs and verifies DHT records, and derives their keys. A *value* is immutable and unsigned. A
-// *name* is a value that its owner signs and can update. An *announcement* is a peer's signed
-// description of itself. The DHT also stores the names of IPFS (IPNS), which are verified
-// elsewhere.
+// Signs and verifies DHT records, and derives their keys. IPNS records are verified elsewhere, by
+// the Worker.
 //
 // Checks run cheapest first: length, layout, time, key and finally the signature.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
-import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
+import { type Hash, type Signatures, SIZES } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Signer } from '../../core/identity/keys.ts'
 import { DHT_CLOCK_SKEW_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
-import { type ParsedValue, readRecord, recordBytesMax } from '../records/record.ts'
+import { encodeValue, type ParsedValue, readRecord, recordBytesMax } from '../records/record.ts'
 import {
   encodeSignedRecord,
   type ParsedSignedRecord,
   recordBytesToSign,
   type SignedFields,
 } from '../records/signed-record.ts'
-import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
-import { computeDigest } from './digest.ts'
+import {
+  type DhtRefusal,
+  type HashCode,
+  SHA2_256,
+  type SignedRecord,
+  type StoredRecord,
+  type ValueRecord,
+  type Verified,
+} from '../types.ts'
 import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
 
 // ---- keys
@@ -62,6 +67,38 @@ export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs
   }
 
   return createdMs <= nowMs + DHT_CLOCK_SKEW_MS && createdMs + ttlSeconds * 1_000 > nowMs
+}
+
+// ---- values
+
+/** BLAKE3 is loaded on first use. */
+export async function computeDigest(
+  hash: Hash,
+  code: HashCode,
+  value: Uint8Array,
+): Promise<Uint8Array> {
+  if (code === SHA2_256) {
+    return hash.sha256(value)
+  }
+
+  const { blake3Of } = await import('./blake3.ts')
+  return blake3Of(value)
+}
+
+export interface NewValue {
+  readonly value: Uint8Array
+  readonly ttlSeconds: number
+  readonly code?: HashCode
+}
+
+/** Builds a value record, whose key is the digest of the value. */
+export async function makeValue(
+  hash: Hash,
+  { value, ttlSeconds, code = SHA2_256 }: NewValue,
+): Promise<Verified<ValueRecord>> {
+  const bytes = encodeValue({ code, ttlSeconds, value })
+  const key = await computeDigest(hash, code, value)
+  return { kind: 'value', key, ttlSeconds, bytes } as Verified<ValueRecord>
 }
 
 // ---- signing and verifying

@@ -1,7 +1,5 @@
-// The limits of the mesh, the peer-to-peer half of the DHT: how far and for how long requests
-// travel, what a node stores, and what it accepts from neighbours. A lookup sends its request along
-// several *paths*, each of which starts at a different neighbour. A *provider* is a peer that has
-// the content of a key.
+// The limits of the mesh: how far and for how long requests travel, what a node stores, and what it
+// accepts from neighbours.
 
 // ---- the length of a path
 

@@ -1,7 +1,5 @@
-// Encodes and decodes the messages between neighbours in the mesh, the peer-to-peer half of the
-// DHT. A request is forwarded from neighbour to neighbour towards its key, and its answer travels
-// back along the same path. Trailing bytes make a message malformed. README.md has an example of
-// each message.
+// Encodes and decodes the messages between neighbours in the mesh. Trailing bytes make a message
+// malformed. README.md has an example of each message.
 
 import * as t from '../../core/base/codec.ts'
 import { KIB } from '../../core/base/units.ts'
@@ -13,7 +11,7 @@ import {
   MESH_PATH_TIMEOUT_MS,
   MESH_PROVIDERS_MAX,
 } from './limits.ts'
-import { NODE_BYTES } from './types.ts'
+import { type ItemKind, NODE_BYTES } from './types.ts'
 
 /** Maximum number of detours that a request may specify. */
 const MESH_DETOURS_MAX = 8
@@ -137,4 +135,28 @@ export function encodeMesh(message: MeshMessage): Uint8Array<ArrayBuffer> {
 /** Byte fields are views of the input. Returns undefined if the message is malformed. */
 export function tryDecodeMesh(bytes: Uint8Array): MeshMessage | undefined {
   return t.tryDecode(MESSAGE, bytes)
+}
+
+// ---- facts about the kinds of requests ----------------------------------------------------------
+
+/** The answers that a neighbour may give to each kind of request. */
+export const EXPECTED_ANSWERS: Readonly<Record<RequestKind, readonly MeshAnswer['kind'][]>> = {
+  findNode: ['nodes', 'refused'],
+  findValue: ['record', 'nodes', 'refused'],
+  getProviders: ['providers', 'nodes', 'refused'],
+  store: ['stored', 'refused'],
+  addProvider: ['stored', 'refused'],
+}
+
+export function isPut(kind: RequestKind): boolean {
+  return kind === 'store' || kind === 'addProvider'
+}
+
+export function toItemKind(kind: RequestKind): ItemKind {
+  return kind === 'store' || kind === 'findValue' ? 'record' : 'provided'
+}
+
+/** Increments a hop count, up to the maximum that a message may carry. */
+export function incrementHops(hops: number): number {
+  return Math.min(MESH_HOPS_MAX, hops + 1)
 }

@@ -1,16 +1,13 @@
-// The state that the parts of a mesh node (its router and its own lookups) share: its id, its
-// links, the records that it stores, and the effects of the current input. The *host* is the code
-// that runs the machine. It verifies records asynchronously, and this class routes each result back
-// to the part that asked.
+// The state that a node's router and its own lookups share: its id, its links, the records that it
+// stores, and the effects of the current input. The host verifies records asynchronously, and this
+// class routes each result back to the part that asked.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
 import { MESH_STORING_NODES } from './limits.ts'
-import { MeshLinks } from './links.ts'
 import { encodeMesh, type MeshMessage } from './messages.ts'
 import { RecordStore } from './record-store.ts'
-import type { RoutingEntry } from './routing-entry.ts'
-import { RoutingTable } from './routing-table.ts'
+import { MeshLinks, type RoutingEntry, RoutingTable } from './routing-table.ts'
 import type { ItemKind, MeshDrop, MeshEffect, Neighbour, NodeId, VerifiedItem } from './types.ts'
 
 type OnVerified = (item: VerifiedItem | undefined) => void

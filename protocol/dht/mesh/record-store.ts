@@ -1,7 +1,6 @@
-// The records that a node of the mesh, the peer-to-peer half of the DHT, stores on behalf of other
-// nodes. A key can have one record, and several provider entries, each of which names a peer that
-// has the content. An *item* is either of these. When the store is full, it evicts the keys that
-// are farthest from this node's id.
+// The items that a node stores on behalf of other nodes. A key can have one record, and several
+// provider entries. When the store is full, it evicts the keys that are farthest from this node's
+// id.
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'

@@ -1,18 +1,101 @@
-// Tracks the requests that a mesh node has sent to its neighbours and that await an answer, both
-// those of its own lookups and those that it forwards. The router (router.ts) owns this table.
-// Because the table knows where each answer has to go, requests need no sender address and answers
-// need no route.
-//
-// To *hedge* is to send a request to a second neighbour because the first is slow. One request can
-// therefore have several *transmissions*. A `Neighbour` is just the number of a link, and its
-// `RoutingEntry` adds what we know about that node.
+// The requests that a node is sending through the mesh, for a neighbour or for a path of its own
+// lookups, and the table of those that await an answer. Because the table knows where each answer
+// has to go, requests need no sender address and answers need no route. A request that is hedged
+// has several transmissions.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { addToCount } from '../../core/base/counts.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { findRequester, type RoutedRequest } from './routed-request.ts'
-import type { RoutingEntry } from './routing-entry.ts'
+import type { MeshAnswer, MeshRequest } from './messages.ts'
+import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
+
+export type PathAnswer = Exclude<MeshAnswer, { kind: 'refused' }>
+
+/** What the router needs from one of our own lookups. */
+export interface OwnLookup {
+  hasUsedFirstHop(neighbour: Neighbour): boolean
+  addFirstHop(neighbour: Neighbour): void
+}
+
+/** The router calls one of the two methods, unless the lookup ends first. */
+export interface PathListener {
+  onAnswer(answer: PathAnswer, answeredBy: RoutingEntry): void
+  onUnanswered(): void
+}
+
+export interface OwnPath extends PathListener {
+  readonly kind: 'own'
+  readonly lookup: OwnLookup
+}
+
+/** The neighbour for which we forward a request, and the token that its answer must carry. */
+interface Requester {
+  readonly kind: 'neighbour'
+  readonly entry: RoutingEntry
+  readonly token: number
+}
+
+type RequestOrigin = Requester | OwnPath
+
+/** Only the router changes a request. */
+export interface RoutedRequest {
+  /** The request as it was received, or as it was built for one of our own paths. */
+  readonly message: MeshRequest
+  readonly origin: RequestOrigin
+  readonly deadlineMs: number
+  /** The neighbours that the request has been sent to. */
+  readonly tried: Neighbour[]
+  /** Number of retries that have each cost one of the request's detours. */
+  paidRetries: number
+  /** For a write, true if this node has stored a copy itself. */
+  isStoredHere: boolean
+  /** Number of records that neighbours have answered with, and that are still being verified. */
+  unverifiedAnswers: number
+  /** True if we have discarded such a record because we were too busy to verify it. */
+  hasDiscardedAnswer: boolean
+  /** True once the request has been answered or abandoned. */
+  isOver: boolean
+}
+
+export function createRequest(
+  message: MeshRequest,
+  origin: RequestOrigin,
+  nowMs: number,
+): RoutedRequest {
+  return {
+    message,
+    origin,
+    deadlineMs: nowMs + message.withinMs,
+    tried: [],
+    paidRetries: 0,
+    isStoredHere: false,
+    unverifiedAnswers: 0,
+    hasDiscardedAnswer: false,
+    isOver: false,
+  }
+}
+
+/** Returns the neighbour that sent us the request, or undefined if the request is our own. */
+export function findRequester({ origin }: RoutedRequest): RoutingEntry | undefined {
+  return origin.kind === 'neighbour' ? origin.entry : undefined
+}
+
+/**
+ * A request goes to each neighbour only once, and never returns to its sender. A path of our own
+ * also avoids the first hops of its lookup's other paths.
+ */
+export function isExcludedHop({ origin, tried }: RoutedRequest, neighbour: Neighbour): boolean {
+  if (tried.includes(neighbour)) {
+    return true
+  }
+
+  return origin.kind === 'own'
+    ? origin.lookup.hasUsedFirstHop(neighbour)
+    : neighbour === origin.entry.neighbour
+}
+
+// ---- the requests that await an answer ----------------------------------------------------------
 
 /**
  * While this many transmissions await an answer, including our own, we refuse to forward further

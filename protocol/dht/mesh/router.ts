@@ -1,30 +1,47 @@
-// Routes requests through the mesh, both for neighbours and for the *paths* of our own lookups. A
+// Routes requests through the mesh, both for neighbours and for the paths of our own lookups. A
 // request is forwarded to the neighbour closest to its key, and the answer is relayed back.
 //
 // If that neighbour refuses, answers wrongly or disconnects, the router tries another. If it stays
-// silent, the router may *hedge*: it asks another neighbour too, and takes the first good answer.
+// silent, the router may hedge, and takes the first good answer.
 //
-// Each request carries a small budget of *detours*, which next-hop.ts enforces. A hedge costs one,
-// and so does a retry after a forged record or a doubtful "not found". Other retries are free.
+// Each request carries a small budget of detours. A hop that leads away from the key costs one, and
+// so do a hedge and a retry after a forged record or a doubtful "not found". Other retries are
+// free.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
-import { MESH_LOOKUP_IDS_MAX, MESH_VERIFYING_MAX } from './limits.ts'
-import type { MeshAnswer, MeshRefusal, MeshRequest } from './messages.ts'
-import { chooseNextHop, isThorough, type NextHop, type PathEnd } from './next-hop.ts'
+import { compareDistance } from '../key-space.ts'
+import {
+  MESH_DETOURS,
+  MESH_HOP_MARGIN_MS,
+  MESH_LOOKUP_IDS_MAX,
+  MESH_NODES_MAX,
+  MESH_SILENCE_MS,
+  MESH_TIME_LEFT_MIN_MS,
+  MESH_TRIES_MAX,
+  MESH_VERIFYING_MAX,
+} from './limits.ts'
+import {
+  EXPECTED_ANSWERS,
+  incrementHops,
+  isPut,
+  type MeshAnswer,
+  type MeshRefusal,
+  type MeshRequest,
+  toItemKind,
+} from './messages.ts'
 import type { NodeState } from './node-state.ts'
-import { answerAtPathEnd, answerFromStore } from './own-answers.ts'
-import { EXPECTED_ANSWERS, incrementHops, isPut, toItemKind } from './request-kinds.ts'
-import { RequestTable } from './request-table.ts'
 import {
   createRequest,
   findRequester,
+  isExcludedHop,
   type OwnLookup,
   type OwnPath,
   type PathAnswer,
+  RequestTable,
   type RoutedRequest,
-} from './routed-request.ts'
-import type { RoutingEntry } from './routing-entry.ts'
+} from './request-table.ts'
+import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour, VerifiedItem } from './types.ts'
 
 export class RequestRouter {
@@ -365,4 +382,127 @@ export class RequestRouter {
 
     return this.#nextToken
   }
+}
+
+// ---- the next hop -------------------------------------------------------------------------------
+
+/** Why a request can go no further. */
+export type PathEnd = 'dead-end' | 'out-of-time'
+
+export interface NextHop {
+  readonly to: RoutingEntry
+  /** What the request has left when it reaches the neighbour. */
+  readonly budget: { readonly hops: number; readonly detours: number; readonly withinMs: number }
+  /** When to hedge if the neighbour stays silent, or undefined if the request may not. */
+  readonly hedgeAtMs: number | undefined
+}
+
+export function chooseNextHop(
+  request: RoutedRequest,
+  { self, routingTable, nowMs }: NodeState,
+): NextHop | PathEnd {
+  const { message, origin, tried } = request
+
+  const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MARGIN_MS)
+  if (withinMs < MESH_TIME_LEFT_MIN_MS) {
+    return 'out-of-time'
+  }
+
+  if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) {
+    return 'dead-end'
+  }
+
+  const to = routingTable.bestHop(message.key, (entry) => isExcludedHop(request, entry.neighbour))
+  if (to === undefined) {
+    return 'dead-end'
+  }
+
+  // Our own paths may begin anywhere for free, because each needs a different first hop.
+  const isForwarded = origin.kind === 'neighbour'
+  const leadsAway = isForwarded && compareDistance(to.node, self, message.key) >= 0
+
+  // The router has counted the retries that cost a detour. If one of them also leads away from the
+  // key, that costs nothing extra.
+  const detoursSpent = Math.max(request.paidRetries, leadsAway ? 1 : 0)
+  const detoursLeft = message.detours - detoursSpent
+  if (detoursLeft < 0) {
+    return 'dead-end'
+  }
+
+  // We have tried a neighbour already, and the next one leads away from the key, so we are near the
+  // key. A neighbour there usually refuses because another path of this lookup has reached it, and
+  // a search would find nothing new farther away.
+  const isSearch = !isPut(message.kind)
+  if (isSearch && leadsAway && tried.length > 0) {
+    return 'dead-end'
+  }
+
+  // Our own lookups start another path instead of hedging.
+  const mayHedge = isSearch && isForwarded && detoursLeft > 0
+
+  // The wait shrinks with the hops that are left, so that nodes near the end of a path hedge first.
+  const hedgeAfterMs = message.hops * MESH_SILENCE_MS
+
+  return {
+    to,
+    budget: { hops: message.hops - 1, detours: detoursLeft, withinMs },
+    hedgeAtMs: mayHedge ? nowMs + hedgeAfterMs : undefined,
+  }
+}
+
+/**
+ * True if a search has more detours left than a normal one starts with. The router spends those on
+ * asking another neighbour when one has found nothing.
+ */
+export function isThorough({ message, paidRetries }: RoutedRequest): boolean {
+  return message.detours - paidRetries > MESH_DETOURS
+}
+
+// ---- the node's own answers, whose `hops` is 0 because nobody has relayed them yet --------------
+
+/** Returns undefined unless this node's store has what the request searches for. */
+export function answerFromStore(
+  { kind, key, token }: MeshRequest,
+  { store, dateMs }: NodeState,
+): MeshAnswer | undefined {
+  if (kind === 'findValue') {
+    const record = store.record(key, dateMs)
+    return record && { kind: 'record', token, hops: 0, bytes: record.bytes }
+  }
+
+  if (kind === 'getProviders') {
+    const entries = store.providers(key, dateMs).map(({ bytes }) => bytes)
+    return entries.length > 0 ? { kind: 'providers', token, hops: 0, provided: entries } : undefined
+  }
+
+  return undefined
+}
+
+/** Returns the answer to a neighbour's request that ends at this node. */
+export function answerAtPathEnd(
+  { message, isStoredHere, hasDiscardedAnswer }: RoutedRequest,
+  cause: PathEnd,
+  { routingTable }: NodeState,
+): MeshAnswer {
+  const { kind, key, token } = message
+
+  // We refuse a request that has run out of time. The exception is a write that this node has
+  // stored itself, which has succeeded with one copy.
+  if (cause === 'out-of-time' && !isStoredHere) {
+    return { kind: 'refused', token, reason: 'late' }
+  }
+
+  if (isPut(kind)) {
+    return { kind: 'stored', token, hops: 0, copies: isStoredHere ? 1 : 0 }
+  }
+
+  // A neighbour answered with a record, but we were too busy to verify it and discarded it. The
+  // record may well exist, so we must not answer that nothing was found.
+  if (hasDiscardedAnswer) {
+    return { kind: 'refused', token, reason: 'busy' }
+  }
+
+  // For a search for a record or providers, an empty list of nodes means that nothing was found.
+  const nodes = kind === 'findNode' ? routingTable.nodesNear(key, MESH_NODES_MAX) : []
+  return { kind: 'nodes', token, hops: 0, nodes }
 }

@@ -1,11 +1,7 @@
-// The configuration, inputs and effects of the mesh machine (machine.ts). The mesh is the
-// peer-to-peer half of the DHT, in which each node forwards requests to its linked *neighbours*.
-// The *host* is the code that runs the machine, sends its messages and verifies signatures for it.
-//
-// A lookup sends its request along several *paths* in parallel, because any one of them may fail.
+// The configuration, inputs and effects of the mesh machine.
 
 import type { DropReason } from '../../core/base/drops.ts'
-import type { Machine, Random, ToWallClock } from '../../core/base/machine-interface.ts'
+import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
 import type { Key } from '../types.ts'
 
@@ -30,14 +26,7 @@ export type MeshDrop = DropReason | 'unverified'
 /** The number that the host assigns to a neighbour's link. Numbers are never reused. */
 export type Neighbour = number
 
-export interface SearchConfig {
-  /** The number of parallel paths that a search starts with. The default is MESH_PATHS. */
-  readonly paths?: number
-  /** The maximum number of paths per search. The default is MESH_PATHS_MAX. */
-  readonly pathsMax?: number
-}
-
-export interface MeshConfig extends SearchConfig {
+export interface MeshConfig {
   readonly self: NodeId
   /**
    * Generates the ids that requests carry through the mesh. It must be unpredictable, because an
@@ -48,10 +37,14 @@ export interface MeshConfig extends SearchConfig {
    * Converts the machine's time to the wall clock that expires records. By default they are equal.
    */
   readonly toWallClockMs?: ToWallClock
+  /** The number of parallel paths that a search starts with. The default is MESH_PATHS. */
+  readonly paths?: number
+  /** The maximum number of paths per search. The default is MESH_PATHS_MAX. */
+  readonly pathsMax?: number
 }
 
 /**
- * The mesh stores two kinds of *item* under a key: a `record`, and an entry which says that the
+ * The mesh stores two kinds of item under a key: a `record`, and an entry which says that the
  * key's content is `provided` by a certain peer.
  */
 export type ItemKind = 'record' | 'provided'
@@ -168,5 +161,3 @@ export interface LookupResult {
   /** Number of paths that the lookup started. */
   readonly paths: number
 }
-
-export type MeshMachine = Machine<MeshInput, MeshEffect>

@@ -1,6 +1,6 @@
 // Decides which of two records with the same key wins. The result does not depend on the order in
 // which the records arrive, so all replicas converge. Shards have an extra rule for a record that
-// was signed again only to extend its lifetime (see shard/record-requests.ts).
+// was signed again only to extend its lifetime (see shard/requests.ts).
 
 import { compareBytes } from '../key-space.ts'
 import type { StoredRecord } from '../types.ts'

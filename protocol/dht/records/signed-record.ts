@@ -1,6 +1,5 @@
-// The format of the two kinds of signed DHT record. A *name* is a value that its owner can update,
-// and an *announcement* is a peer's description of itself. Both are a value with a sequence number.
-// The signature covers the kind, so a name cannot be passed off as an announcement.
+// The format of names and announcements, which are both a value with a sequence number. The
+// signature covers the kind, so a name cannot be passed off as an announcement.
 //
 //   field        bytes     value
 //   tag          1         2

@@ -18,30 +18,21 @@
 // 5. The in-memory state mirrors the store. A failed write changes neither.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
+import type { Rate, TakeResult } from '../../core/base/token-bucket.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { parentPrefix } from '../key-space.ts'
+import { parentPrefix, SHARD_BITS_MAX } from '../key-space.ts'
 import { ProviderSelection } from '../provider-selection.ts'
-import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
-import { isWrite, refusal } from '../types.ts'
+import { isWrite, type Moved, refusal, type ShardAnswer, type ShardRequest } from '../types.ts'
 import type { ShardConfig } from './config.ts'
 import { ExpirySweeper } from './expiry.ts'
-import { KnownSplits } from './known-splits.ts'
-import { ShardLoad } from './load.ts'
 import type { ShardGauges } from './monitor.ts'
-import {
-  type Call,
-  type ChildCall,
-  createPendingCall,
-  HeldCalls,
-  type PendingCall,
-  type WorkerCall,
-} from './pending-call.ts'
 import { Quota } from './quota.ts'
-import { RecordView } from './record-view.ts'
-import { executeRequest } from './request-handler.ts'
+import { lookupId, RecordView } from './record-view.ts'
+import { executeRequest } from './requests.ts'
 import { ShardSummary } from './shard-summary.ts'
-import { SplitPolicy } from './split-policy.ts'
 import type {
+  FoundRows,
   ParentAnswer,
   ShardEffect,
   ShardInput,
@@ -57,6 +48,46 @@ import type {
 export const SHARD_CALL_REQUESTS_MAX = 256
 /** The `retryAfterMs` of requests that fail because of the parent or the store. */
 export const SHARD_RETRY_MS = 250
+
+/**
+ * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few
+ * KiB of memory. Further requests get `busy`.
+ */
+export const SHARD_HELD_REQUESTS_MAX = 1_024
+/**
+ * Maximum number of queries to the parent for one call. One is normally enough. Another is needed
+ * only if a record expired while the call was waiting.
+ */
+const QUERIES_PER_CALL_MAX = 3
+
+/** A call from the Worker, with clients' requests. */
+export interface WorkerCall<Origin> {
+  readonly kind: 'worker'
+  /** An opaque handle that says where to send the answer. */
+  readonly origin: Origin
+  readonly requests: readonly ShardRequest[]
+}
+
+/** A call from one of this shard's own children, which asks for records from before the split. */
+export interface ChildCall<Child> {
+  readonly kind: 'child'
+  /** An opaque handle that says where to send the answer. */
+  readonly child: Child
+  readonly lookups: readonly ShardLookup[]
+}
+
+export type Call<Origin, Child> = WorkerCall<Origin> | ChildCall<Child>
+
+/** A call that has not been answered yet. */
+export interface PendingCall<Origin, Child> {
+  readonly call: Call<Origin, Child>
+  /** The rows that the parent has returned for this call so far. */
+  readonly inherited: Map<string, FoundRows>
+  /** What the latest query asked the parent for. */
+  readonly askedLookups: readonly ShardLookup[]
+  /** Number of queries that have been sent to the parent. */
+  readonly queryCount: number
+}
 
 type Phase =
   /**
@@ -79,12 +110,14 @@ export class ShardMachine<Origin, Child>
   readonly #selection: ProviderSelection
   readonly #load: ShardLoad
   readonly #sweeper: ExpirySweeper
-  /** Our row count, and whether our parent's state is `unknown`, `split` or `drained`. */
   readonly #summary: ShardSummary
-  readonly #splits: KnownSplits
-  /** The calls that are waiting for an answer from the parent. */
-  readonly #heldCalls = new HeldCalls<Origin, Child>()
-  readonly #splitPolicy: SplitPolicy
+  /** The calls that are waiting for an answer from the parent, by the token of their query. */
+  readonly #heldCalls = new Map<number, PendingCall<Origin, Child>>()
+  /** Total number of requests in those calls. */
+  #heldRequestCount = 0
+  #nextToken = 0
+  /** Reading the database's size costs as much as a `get`, so we do so only after writes. */
+  #isKnownToFit = false
   #effects: ShardEffect<Origin, Child>[] = []
 
   /** Loads the shard's state from the store, and propagates the store's errors. */
@@ -96,12 +129,10 @@ export class ShardMachine<Origin, Child>
     this.#load = new ShardLoad(config.DHT_REQUESTS_PER_SECOND)
     this.#sweeper = new ExpirySweeper(store, config)
     this.#summary = new ShardSummary(prefix, store, config)
-    this.#splits = new KnownSplits(prefix, store, this.#summary)
-    this.#splitPolicy = new SplitPolicy(prefix, store, config)
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#sweeper.dueAtMs, this.#splits.reportDueAtMs)
+    const atMs = Math.min(this.#sweeper.dueAtMs, this.#summary.reportDueAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -111,7 +142,7 @@ export class ShardMachine<Origin, Child>
   }
 
   get isSplit(): boolean {
-    return this.#splits.isOwnShardSplit
+    return this.#summary.isSplit
   }
 
   /**
@@ -124,14 +155,14 @@ export class ShardMachine<Origin, Child>
   }
 
   stats(nowMs: number): ShardStats {
-    const { version, leaves } = this.#splits.createRedirect()
+    const { version, leaves } = this.#summary.createRedirect()
     return {
       isLeaf: !this.isSplit,
       leaves: leaves.length,
       version,
       records: this.#summary.rowCount,
       bytes: this.#store.bytes,
-      held: this.#heldCalls.requestCount,
+      held: this.#heldRequestCount,
       perSecond: this.#load.perSecond(nowMs),
     }
   }
@@ -193,7 +224,7 @@ export class ShardMachine<Origin, Child>
     }
 
     if (this.#phase === 'split') {
-      return this.#answerAll(origin, requests, this.#splits.createRedirect())
+      return this.#answerAll(origin, requests, this.#summary.createRedirect())
     }
 
     const admission = this.#load.admit(requests, nowMs)
@@ -209,7 +240,7 @@ export class ShardMachine<Origin, Child>
 
   /**
    * A call is answered from a view of our own rows and those `inherited` from the parent. A lookup
-   * is *missing* if the parent has yet to answer it. We then hold the call, ask the parent, and
+   * is missing if the parent has yet to answer it. We then hold the call, ask the parent, and
    * come back here with its rows.
    */
   #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
@@ -232,7 +263,7 @@ export class ShardMachine<Origin, Child>
   ): void {
     // We may have split while the call was waiting for the parent.
     if (this.#phase === 'split') {
-      return this.#redirect(call, this.#splits.createRedirect())
+      return this.#redirect(call, this.#summary.createRedirect())
     }
 
     const missing = view.listMissingLookups(call.requests)
@@ -252,7 +283,7 @@ export class ShardMachine<Origin, Child>
   ): void {
     // The child's keys are still ours. Since we have not split, this redirect points to us.
     if (this.#phase === 'active') {
-      return this.#redirect(call, this.#splits.createRedirect())
+      return this.#redirect(call, this.#summary.createRedirect())
     }
 
     const missing = call.lookups.filter((lookup) => view.isMissing(lookup))
@@ -262,7 +293,7 @@ export class ShardMachine<Origin, Child>
 
     // Our rows are gone once a sweep has found none, or the last has expired. The child also reads
     // our ancestors' rows through us, so it must keep asking until those are gone too.
-    const areOwnRowsGone = this.#summary.isDrained || this.#splits.rowsExpireAtMs <= nowMs
+    const areOwnRowsGone = this.#summary.isDrained || this.#summary.rowsExpireAtMs <= nowMs
     const answer = {
       kind: 'split',
       isDrained: areOwnRowsGone && this.#isParentDrained,
@@ -279,7 +310,7 @@ export class ShardMachine<Origin, Child>
     const prefix = this.#prefix
     const store = this.#store
     const quota = new Quota(store, this.#config)
-    const isFull = this.#splitPolicy.isFull(this.#summary.rowCount)
+    const isFull = !this.#canSplit && this.#isTooBig
 
     // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would
     // cost more than the read itself.
@@ -309,7 +340,7 @@ export class ShardMachine<Origin, Child>
   }
 
   #onWritesCommitted(answers: readonly ShardAnswer[], nowMs: number): void {
-    this.#splitPolicy.onWritten()
+    this.#isKnownToFit = false
 
     for (const answer of answers) {
       if (answer.kind === 'stored' && answer.isNew) {
@@ -342,20 +373,29 @@ export class ShardMachine<Origin, Child>
 
   /** Holds the call until the parent has answered these lookups. */
   #queryParent(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): void {
-    const token = this.#heldCalls.hold(pending, lookups)
-    if (token === 'over-limit') {
-      return this.#refuseAsBusy(pending.call)
+    const { call, inherited, queryCount } = pending
+    const requestCount = this.#heldRequestCount + countRequests(call)
+    if (queryCount >= QUERIES_PER_CALL_MAX || requestCount > SHARD_HELD_REQUESTS_MAX) {
+      return this.#refuseAsBusy(call)
     }
+
+    const token = this.#nextToken++
+    const held = { call, inherited, askedLookups: lookups, queryCount: queryCount + 1 }
+    this.#heldCalls.set(token, held)
+    this.#heldRequestCount = requestCount
 
     this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups })
   }
 
   /** `answer` is undefined if the parent is busy or cannot be reached. */
   #onParentAnswer(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
-    const pending = this.#heldCalls.release(token)
+    const pending = this.#heldCalls.get(token)
     if (pending === undefined) {
       return
     }
+
+    this.#heldCalls.delete(token)
+    this.#heldRequestCount -= countRequests(pending.call)
 
     if (answer === undefined) {
       return this.#refuseAsBusy(pending.call)
@@ -367,7 +407,13 @@ export class ShardMachine<Origin, Child>
     }
 
     this.#summary.onParentSplit()
-    pending.inherited.add(pending.askedLookups, answer.results)
+
+    for (const [index, lookup] of pending.askedLookups.entries()) {
+      const rows = answer.results[index]
+      if (rows !== undefined) {
+        pending.inherited.set(lookupId(lookup), rows)
+      }
+    }
 
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
@@ -389,7 +435,7 @@ export class ShardMachine<Origin, Child>
   }
 
   #reportSplitsToParent(nowMs: number): void {
-    const prefixes = this.#splits.takeDueReport(nowMs)
+    const prefixes = this.#summary.takeDueReport(nowMs)
     if (prefixes.length > 0) {
       this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
     }
@@ -397,20 +443,33 @@ export class ShardMachine<Origin, Child>
 
   #onSplitsReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
     if (!ok) {
-      return this.#splits.onReportFailed(nowMs)
+      return this.#summary.postponeReport(nowMs)
     }
 
-    this.#tryWrite(() => this.#splits.markReported(prefixes))
+    this.#tryWrite(() => this.#summary.markReported(prefixes))
   }
 
   // ---- splits -----------------------------------------------------------------------------------
 
+  get #canSplit(): boolean {
+    return this.#prefix.length < SHARD_BITS_MAX
+  }
+
+  get #isTooBig(): boolean {
+    const { DHT_SPLIT_RECORDS, DHT_SPLIT_BYTES } = this.#config
+    return this.#summary.rowCount > DHT_SPLIT_RECORDS || this.#store.bytes > DHT_SPLIT_BYTES
+  }
+
+  /** A shard splits when it holds too much, or gets too many requests. */
   #splitIfDue(nowMs: number): void {
-    if (this.#phase !== 'active') {
+    if (this.#phase !== 'active' || !this.#canSplit) {
       return
     }
 
-    if (this.#splitPolicy.shouldSplit(this.#summary.rowCount, this.#load.perSecond(nowMs))) {
+    this.#isKnownToFit ||= !this.#isTooBig
+
+    const isTooBusy = this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND
+    if (!this.#isKnownToFit || isTooBusy) {
       this.#tryWrite(() => this.#addSplits([this.#prefix], nowMs))
     }
   }
@@ -421,7 +480,7 @@ export class ShardMachine<Origin, Child>
    */
   #addSplits(prefixes: readonly string[], nowMs: number): void {
     const wasSplit = this.isSplit
-    this.#splits.add(prefixes, nowMs)
+    this.#summary.addSplits(prefixes, nowMs)
 
     // A sweep in progress may have missed rows written before our split. Restart it, so that its
     // row count is accurate.
@@ -442,7 +501,7 @@ export class ShardMachine<Origin, Child>
       this.#summary.onRowsDeleted(swept.deleted)
 
       if (swept.isComplete) {
-        this.#summary.onRowsCounted(swept.kept, { hasSplit: this.isSplit })
+        this.#summary.onRowsCounted(swept.kept)
         this.#tryWrite(() => this.#summary.save())
       }
     } catch (error) {
@@ -458,5 +517,71 @@ export class ShardMachine<Origin, Child>
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', error })
     }
+  }
+}
+
+export function createPendingCall<Origin, Child>(
+  call: Call<Origin, Child>,
+): PendingCall<Origin, Child> {
+  return { call, inherited: new Map(), askedLookups: [], queryCount: 0 }
+}
+
+/** Returns how much a call counts towards the limit on requests that wait for the parent. */
+function countRequests(call: Call<unknown, unknown>): number {
+  return call.kind === 'worker' ? call.requests.length : 1
+}
+
+// ---- the load -----------------------------------------------------------------------------------
+
+/**
+ * The request rate is averaged over this period. Splits are permanent, so a short burst should not
+ * cause one.
+ */
+const AVERAGING_WINDOW_MS = 60_000
+
+/**
+ * For rate limiting, this many keys in a provider list count as one extra request. Each key writes
+ * only a single row, which is cheap compared to the overhead of a request.
+ */
+const KEYS_PER_REQUEST = 32
+
+/** Limits the rate of requests, and measures it. */
+class ShardLoad {
+  readonly #rate: Rate
+  readonly #limiter = new RateLimiter()
+  /** The average request rate as it was at `#averagedAtMs`. It decays from then on. */
+  #averagePerSecond = 0
+  #averagedAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(perSecond: number) {
+    this.#rate = { perSecond, burst: 2 * perSecond }
+  }
+
+  /**
+   * Charges the requests to the rate limit. A refusal says how long to wait before retrying.
+   */
+  admit(requests: readonly ShardRequest[], nowMs: number): TakeResult {
+    let cost = 0
+    for (const request of requests) {
+      cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_PER_REQUEST : 1
+    }
+
+    // Refused requests also count towards the measured load, because they are a sign that the shard
+    // should split.
+    const windowSeconds = AVERAGING_WINDOW_MS / 1_000
+    this.#averagePerSecond = this.perSecond(nowMs) + cost / windowSeconds
+    this.#averagedAtMs = nowMs
+
+    return this.#limiter.take(this.#rate, cost, nowMs)
+  }
+
+  /**
+   * Returns an exponentially weighted average of the request rate. The average is not inflated if
+   * the clock jumps backwards.
+   */
+  perSecond(nowMs: number): number {
+    const elapsedMs = Math.max(0, nowMs - this.#averagedAtMs)
+    const decay = Math.exp(-elapsedMs / AVERAGING_WINDOW_MS)
+    return this.#averagePerSecond * decay
   }
 }

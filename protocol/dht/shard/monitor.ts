@@ -1,12 +1,10 @@
-// Collects the metrics of a DHT shard, the Durable Object that stores one range of keys. They are
-// plain counts, and never include keys or owners.
+// Collects the metrics of a shard. They are plain counts, and never include keys or owners.
 //
 // A shard reports whenever its number of records changes. One that only serves reads reports after
 // it has been awake for a while. If it hibernates before that, those reads are never counted.
 
 import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
-import type { ShardAnswer, ShardRequest } from '../types.ts'
-import { hasResult, isWrite } from '../types.ts'
+import { hasResult, isWrite, type ShardAnswer, type ShardRequest } from '../types.ts'
 
 /**
  * A shard that has only served reads sends its first report once it has been awake for this long.
@@ -83,7 +81,7 @@ export class ShardMonitor {
   }
 
   /**
-   * Returns the report and resets the counts. A *replica* is another region's copy of a shard. It
+   * Returns the report and resets the counts. Another region's copy of a shard
    * reports zero records, so that each record is counted once.
    */
   report({ records, bytes, isSplit }: ShardGauges, isReplica: boolean): SourceState {

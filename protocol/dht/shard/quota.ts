@@ -2,19 +2,19 @@
 // It collects that call's changes in memory, and `flush` writes them at the end, so a call with a
 // thousand keys updates a single usage row.
 //
-// The *owner* who is charged for a record is one of:
+// The owner who is charged for a record is one of:
 // - a peer, identified by its id;
-// - a client's network address, identified by a tag. IPNS records are charged this way;
+// - a client's IP address, for announcements and IPNS records, because anyone can generate new key
+//   pairs for free. Shards never see the address, but only its tag;
 // - the anonymous owner (empty bytes). It stands in for all addresses on a local edge, which sees
 //   none.
 //
-// A peer can announce in one signed list that it provides the content of many keys. Each key gets a
-// row, and all of them refer to the list's signed header, its *head*. A head is stored and charged
-// once, so this class also counts the rows that refer to it.
+// The head of a provider list is stored and charged once, so this class also counts the rows that
+// refer to it.
 
 import { toMapKey } from '../../core/base/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
-import { isAddressTag } from '../address-tag.ts'
+import { type Region, REGIONS } from '../../core/edge/regions.ts'
 import type { ShardConfig } from './config.ts'
 import type {
   DeletedRow,
@@ -217,4 +217,26 @@ export function chargedRecordBytes({ bytes }: { readonly bytes: Sized }): number
 
 export function chargedProviderBytes({ path }: { readonly path: Sized }): number {
   return path.length + SHARD_ROW_BYTES
+}
+
+// ---- address tags -------------------------------------------------------------------------------
+
+const HASH_BYTES = 12
+
+/** A tag is a keyed hash of the address, followed by one byte for its region. */
+export function createAddressTag(addressHash: Uint8Array, region: Region | ''): Uint8Array {
+  // Regions are numbered from 1, and 0 means that the region is unknown.
+  const regionNumber = region === '' ? 0 : REGIONS.indexOf(region) + 1
+  return Uint8Array.of(...addressHash.subarray(0, HASH_BYTES), regionNumber)
+}
+
+/** The owner of a quota is either an address tag or a peer id, which is longer. */
+export function isAddressTag(owner: Uint8Array): boolean {
+  return owner.length === HASH_BYTES + 1
+}
+
+/** Returns '' if the edge did not know the region. */
+export function regionOfAddressTag(tag: Uint8Array): Region | '' {
+  const regionNumber = tag[HASH_BYTES] ?? 0
+  return REGIONS[regionNumber - 1] ?? ''
 }

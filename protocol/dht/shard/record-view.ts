@@ -1,6 +1,5 @@
-// A *shard* stores the DHT's keys that have one prefix. When it splits, it keeps its rows until
-// they expire, and new writes go to its two children. This file lets one call to a child read both
-// sets of rows as one: the child's own row if it has one, and otherwise the parent's.
+// Lets one call to a shard read its own rows and those of its parent as one: the shard's own row if
+// it has one, and otherwise the parent's.
 //
 // If a child deleted its row too early, the parent's older row would reappear. So an expired row
 // stays until its `deleteAtMs`, and reads as if there were no record.
@@ -10,28 +9,33 @@
 
 import { toMapKey } from '../../core/base/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
+import { compareDistance } from '../key-space.ts'
+import { DHT_CLOSEST_MAX } from '../limits.ts'
 import type { Key, ShardRequest } from '../types.ts'
-import { type InheritedRows, isLive, lookupId, NO_ROWS } from './inherited-rows.ts'
-import { MergedLists } from './merged-lists.ts'
+import { nearestKeys } from './nearest-keys.ts'
 import {
   type FoundRows,
+  type HeadRow,
   type ProviderRow,
   type RecordRow,
   type ServedRecord,
   type ShardLookup,
   type ShardStore,
-  SLOTS_BY_KIND,
   type Slot,
+  SLOTS_BY_KIND,
 } from './types.ts'
+
+/** The parent's answers to the lookups of one call, by `lookupId`. */
+export type InheritedRows = ReadonlyMap<string, FoundRows>
 
 type RecordLookup = Extract<ShardLookup, { kind: 'record' }>
 
-/** A key can hold one record of each kind, each in its own *slot*. */
+const NO_ROWS: FoundRows = { records: [], providers: [], heads: [] }
+
 function recordId(slot: Slot, key: Key): string {
   return slot + toMapKey(key)
 }
 
-/** A *provider* row says that a peer offers a key's content. */
 function providerId(key: Key, peer: Uint8Array): string {
   return toMapKey(key) + toMapKey(peer)
 }
@@ -83,7 +87,7 @@ export class RecordView {
 
   /** Returns true if the parent still has to be asked for this lookup. */
   isMissing(lookup: ShardLookup): boolean {
-    if (!this.#mayParentHaveRows || this.#inherited.get(lookup) !== undefined) {
+    if (!this.#mayParentHaveRows || this.#findInherited(lookup) !== undefined) {
       return false
     }
 
@@ -184,7 +188,7 @@ export class RecordView {
       }
 
       case 'providers':
-        return this.#mergedLists().findProviders(lookup)
+        return this.#findProviders(lookup)
 
       case 'provider': {
         const row = this.visibleProvider(lookup.key, lookup.peer)
@@ -192,7 +196,7 @@ export class RecordView {
       }
 
       case 'nearest':
-        return { ...NO_ROWS, records: this.#mergedLists().findNearest(lookup) }
+        return { ...NO_ROWS, records: this.#findNearest(lookup) }
     }
   }
 
@@ -248,15 +252,75 @@ export class RecordView {
   }
 
   #parentRecord(lookup: RecordLookup): RecordRow | undefined {
-    return this.#inherited.get(lookup)?.records[0]
+    return this.#findInherited(lookup)?.records[0]
   }
 
   #parentProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    return this.#inherited.get({ kind: 'provider', key, peer })?.providers[0]
+    return this.#findInherited({ kind: 'provider', key, peer })?.providers[0]
   }
 
-  #mergedLists(): MergedLists {
-    return new MergedLists(this.#store, this.#inherited, this.#nowMs)
+  #findInherited(lookup: ShardLookup): FoundRows | undefined {
+    return this.#inherited.get(lookupId(lookup))
+  }
+
+  // ---- lookups whose result is a list -----------------------------------------------------------
+
+  #findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): FoundRows {
+    const ownRows = this.#store.providers(lookup.key)
+    const peers = new Set(ownRows.map(({ peer }) => toMapKey(peer)))
+    const inherited = this.#findInherited(lookup) ?? NO_ROWS
+    const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(toMapKey(peer)))
+    const providers = [...ownRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
+
+    return { ...NO_ROWS, providers, heads: this.#findHeads(providers, inherited.heads) }
+  }
+
+  /** Returns each head that the rows refer to once, from the parent's answer or our own store. */
+  #findHeads(providers: readonly ProviderRow[], inheritedHeads: readonly HeadRow[]): HeadRow[] {
+    const inheritedById = new Map(inheritedHeads.map((head) => [toMapKey(head.id), head]))
+    const headIds = providers.map((provider) => provider.head)
+    const distinctIds = new Map(headIds.map((id) => [toMapKey(id), id]))
+    const heads: HeadRow[] = []
+
+    for (const [idText, id] of distinctIds) {
+      const head = inheritedById.get(idText) ?? this.#store.head(id)
+      if (head !== undefined) {
+        heads.push({ id: head.id, peer: head.peer, bytes: head.bytes })
+      }
+    }
+
+    return heads
+  }
+
+  /** Finds the peers nearest to a key. Each peer's announcement is stored under its id. */
+  #findNearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
+    const { target, prefix } = lookup
+    const ownRows = this.#findOwnNearest(prefix, target)
+
+    const inherited = this.#findInherited(lookup) ?? NO_ROWS
+    const notOverridden = inherited.records
+      .filter((row) => isLive(row, this.#nowMs))
+      .filter((row) => this.#store.record('announcement', row.key) === undefined)
+
+    const rows = [...ownRows, ...notOverridden]
+    rows.sort((a, b) => compareDistance(a.key, b.key, target))
+    return rows.slice(0, DHT_CLOSEST_MAX)
+  }
+
+  /** `prefix` is that of the shard that wants to know, which may be a child of this one. */
+  #findOwnNearest(prefix: string, target: Key): RecordRow[] {
+    const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
+      this.#store.announcedKeys(from, to, direction, limit, this.#nowMs)
+    const rows: RecordRow[] = []
+
+    for (const key of nearestKeys(prefix, target, DHT_CLOSEST_MAX, scan)) {
+      const row = this.#store.record('announcement', key)
+      if (row !== undefined) {
+        rows.push(row)
+      }
+    }
+
+    return rows
   }
 }
 
@@ -271,4 +335,22 @@ function lookupForGet(slot: Slot, key: Key): RecordLookup {
  */
 function lookupForPut(slot: Slot, key: Key): RecordLookup {
   return { kind: 'record', slot, key, withBytes: slot !== 'value' }
+}
+
+/** Returns a map key that is the same for equal lookups. */
+export function lookupId(lookup: ShardLookup): string {
+  switch (lookup.kind) {
+    case 'record':
+      return `${lookup.slot}/${lookup.withBytes}/${toMapKey(lookup.key)}`
+    case 'providers':
+      return `providers${toMapKey(lookup.key)}`
+    case 'provider':
+      return `provider${toMapKey(lookup.key)}${toMapKey(lookup.peer)}`
+    case 'nearest':
+      return `nearest${lookup.prefix}/${toMapKey(lookup.target)}`
+  }
+}
+
+export function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number): boolean {
+  return row !== undefined && row.expiresAtMs > nowMs
 }

@@ -1,8 +1,5 @@
-// Types of a DHT shard, which stores the keys that begin with one prefix: its rows and store, its
-// messages to its parent, and the inputs and effects of its machine.
-//
-// When a shard *splits*, it becomes the parent of two children. It keeps its rows until they
-// expire, and the children look them up there. A parent with no rows left is *drained*.
+// Types of a shard: its rows and store, its messages to its parent, and the inputs and effects of
+// its machine.
 
 import type { Key, Moved, ShardAnswer, ShardRequest } from '../types.ts'
 
@@ -31,7 +28,7 @@ export interface RecordRow {
   readonly slot: Slot
   readonly key: Key
   /**
-   * The peer or client address (see address-tag.ts) whose quota this row counts against. It is
+   * The peer or client address (see quota.ts) whose quota this row counts against. It is
    * empty for an IPNS record from an unknown address.
    */
   readonly owner: Uint8Array

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { MESH_PATH_TIMEOUT_MS, MESH_VERIFYING_MAX } from '../../../protocol/dht/mesh/limits.ts'
-import { MESH_REQUEST_RATE } from '../../../protocol/dht/mesh/routing-entry.ts'
+import { MESH_REQUEST_RATE } from '../../../protocol/dht/mesh/routing-table.ts'
 import { fakeRecord, forgedRecord } from './simulation/records.ts'
 import {
   answerLastRequest,

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { MESH_PATH_TIMEOUT_MS } from '../../../protocol/dht/mesh/limits.ts'
-import { MESH_PING_TIMEOUT_MS } from '../../../protocol/dht/mesh/links.ts'
+import { MESH_PING_TIMEOUT_MS } from '../../../protocol/dht/mesh/routing-table.ts'
 import { fakeRecord } from './simulation/records.ts'
 import {
   answerLastRequest,

@@ -1,7 +1,7 @@
 // An attacker with many identities provides a key in order to hide its honest providers.
 
 import { expect, it } from 'vitest'
-import { SHARD_PROVIDERS_MAX } from '../../../protocol/dht/shard/provider-requests.ts'
+import { SHARD_PROVIDERS_MAX } from '../../../protocol/dht/shard/requests.ts'
 import { headOf, keyOf, peerOf, providedOf } from '../sample-records.ts'
 import { World } from './simulation.ts'
 

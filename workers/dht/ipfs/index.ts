@@ -1,9 +1,6 @@
 // The IPFS Delegated Routing V1 HTTP API, which lets an unmodified Helia or js-libp2p node use this
 // DHT as its router. Paths, field names and status codes follow the specification. This part of the
 // DHT is opt-in, under the feature name `ipfs`.
-//
-// Each handler translates its request into a query of the *shards*, the Durable Objects that store
-// the DHT. A peer's addresses come from its *announcement*, the signed record under its peer id.
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode as decodeMultihash } from 'multiformats/hashes/digest'
@@ -14,7 +11,9 @@ import {
   DHT_IPNS_BYTES_MAX,
   DHT_PROVIDERS_ANSWERED_MAX,
 } from '../../../protocol/dht/limits.ts'
+import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { encodeIpns, readIpns } from '../../../protocol/dht/records/record.ts'
+import { readSignedRecord } from '../../../protocol/dht/records/signed-record.ts'
 import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/types.ts'
 import { cacheScope } from '../../core/access/authorization.ts'
 import { hash } from '../../core/admission-context.ts'
@@ -22,17 +21,24 @@ import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { getRequestRegion } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
-import { parseCid, parseKey } from '../record-keys.ts'
+import { parseCid, parseKey } from '../routes.ts'
 import { queryShard, queryShards } from '../shard-client.ts'
 import { withAddressTag } from '../verified-requests.ts'
-import type { PeerEntry } from './peer-lists.ts'
-import { answerPeers, NDJSON, RoutedPeer, toPeerEntry } from './peer-lists.ts'
 
 /** The codec of a CID that names a libp2p public key. */
 const LIBP2P_KEY = 0x72
 const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
 /** Readers cache an IPNS record for at most this long, because its owner may replace it. */
 const IPNS_CACHE_SECONDS_MAX = 60
+
+/** The schema `peer` of the Delegated Routing V1 HTTP API. */
+export const RoutedPeer = s.object(
+  { Schema: s.only('peer'), ID: s.text(), Addrs: s.list(s.text()), Protocols: s.list(s.text()) },
+  'RoutedPeer',
+)
+export type PeerEntry = s.TypeOf<typeof RoutedPeer>
+
+export const NDJSON = 'application/x-ndjson'
 
 /** Any other refusal is reported as 422. */
 const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
@@ -319,4 +325,101 @@ async function verifyIpns(
     // The library throws for every kind of invalid record, and the caller refuses them all alike.
     return undefined
   }
+}
+
+// ---- lists of peers, filtered as the query asks, in one JSON object or as one line for each peer
+
+/** The multihash header of a SHA-256 digest: the function's code and the digest's length. */
+const MULTIHASH_SHA256 = [0x12, 0x20] as const
+/** Cache lifetimes of non-empty and empty responses. */
+const FOUND_CACHE_SECONDS = 300
+const EMPTY_CACHE_SECONDS = 15
+/** In a filter, this word matches peers that list no protocols or no addresses. */
+const UNKNOWN = 'unknown'
+
+/** Describes a peer. `record` is its announcement, or undefined if only its id is known. */
+export function toPeerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
+  const signed = record && readSignedRecord(record)
+  const announcement = signed && tryDecodeAnnouncement(signed.value)
+  return {
+    Schema: 'peer',
+    // IPFS writes PeerIds without the multibase prefix.
+    ID: base58btc.baseEncode(Uint8Array.from([...MULTIHASH_SHA256, ...peer])),
+    // IPFS understands only multiaddrs, which start with a slash.
+    Addrs: announcement?.addresses.filter((address) => address.startsWith('/')) ?? [],
+    Protocols: announcement?.capabilities ?? [],
+  }
+}
+
+interface Filters {
+  readonly addresses: readonly string[]
+  readonly protocols: readonly string[]
+}
+
+function parseFilters(c: EdgeContext): Filters {
+  const readWords = (name: string) =>
+    (c.req.query(name) ?? '').split(',').filter((word) => word !== '')
+  return { addresses: readWords('filter-addrs'), protocols: readWords('filter-protocols') }
+}
+
+/** Returns the peer with only its wanted addresses, or undefined if it is filtered out. */
+function applyFilters(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry | undefined {
+  const { Addrs, Protocols } = peer
+  const matchesProtocol = (name: string) =>
+    name === UNKNOWN ? Protocols.length === 0 : Protocols.includes(name)
+  if (protocols.length > 0 && !protocols.some(matchesProtocol)) {
+    return undefined
+  }
+
+  if (addresses.length === 0) {
+    return peer
+  }
+
+  if (Addrs.length === 0) {
+    return addresses.includes(UNKNOWN) ? peer : undefined
+  }
+
+  const wantedAddresses = Addrs.filter((address) => passesFilters(address, addresses))
+  return wantedAddresses.length === 0 ? undefined : { ...peer, Addrs: wantedAddresses }
+}
+
+/**
+ * Returns true if an address passes the filter. The address must not use any protocol that is
+ * prefixed with `!`. If the filter also lists protocols without that prefix, the address must use
+ * at least one of them.
+ */
+function passesFilters(address: string, filters: readonly string[]): boolean {
+  const parts = new Set(address.split('/'))
+  const wanted = filters.filter((filter) => !filter.startsWith('!') && filter !== UNKNOWN)
+
+  const isExcluded = filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))
+  if (isExcluded) {
+    return false
+  }
+
+  return wanted.length === 0 || wanted.some((filter) => parts.has(filter))
+}
+
+export function answerPeers(
+  c: EdgeContext,
+  field: 'Providers' | 'Peers',
+  peers: readonly PeerEntry[],
+): Response {
+  const filters = parseFilters(c)
+  const entries = peers.flatMap((peer) => applyFilters(peer, filters) ?? [])
+  const seconds = entries.length === 0 ? EMPTY_CACHE_SECONDS : FOUND_CACHE_SECONDS
+  const headers = {
+    'Cache-Control': `${cacheScope(c)}, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
+  }
+
+  // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
+  c.header('Vary', 'Accept', { append: true })
+
+  const acceptsNdjson = (c.req.header('Accept') ?? '').includes(NDJSON)
+  if (!acceptsNdjson) {
+    return c.json({ [field]: entries }, 200, headers)
+  }
+
+  const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
+  return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
 }

@@ -1,9 +1,8 @@
-// Derives and verifies node ids. A node id is a peer's position in the key space of the mesh, the
-// peer-to-peer half of the DHT. It is derived from a proof of work and changes every week, so an
-// attacker who wants to be close to a key has to pay for every id that it tries.
+// Derives and verifies node ids. An id is derived from a proof of work and changes every week, so
+// an attacker who wants to be close to a key has to pay for every id that it tries.
 //
-// A peer proves its id with a *claim*, which consists of the number of the week (`era`) and a
-// solution to that week's puzzle (`proofOfWork`). Each of the two has 4 bytes.
+// A claim consists of the number of the week (`era`) and a solution to that week's puzzle
+// (`proofOfWork`). Each of the two has 4 bytes.
 //
 //   challenge   = SHA-256("waypost node stamp" ‖ PeerId ‖ era)
 //   proofOfWork = any value for which SHA-256(challenge ‖ 0 ‖ PeerId ‖ proofOfWork) starts with

@@ -1,6 +1,4 @@
-// The sizes and delays with which the nodes of the mesh, the peer-to-peer half of the DHT, find
-// each other in rooms. A "neighbourhood" is the room of the nodes whose ids share a prefix, and
-// those nodes are its "residents". machine.ts explains how rooms split.
+// The sizes and delays with which the nodes of the mesh find each other in rooms.
 
 /**
  * A neighbourhood splits when it has more residents than this, counting this node. Each of the two

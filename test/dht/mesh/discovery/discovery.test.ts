@@ -14,10 +14,7 @@ import {
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_SPREAD_MS,
 } from '../../../../protocol/dht/mesh/discovery/limits.ts'
-import {
-  randomPrefixInBucket,
-  toRoomName,
-} from '../../../../protocol/dht/mesh/discovery/room-names.ts'
+import { randomPrefixInBucket, toRoomName } from '../../../../protocol/dht/mesh/discovery/rooms.ts'
 import { DiscoveryWorld, emptyBuckets, MESH, type Node } from './simulation.ts'
 
 const nearestOf = (node: Node, world: DiscoveryWorld) =>

@@ -3,9 +3,9 @@
 
 import { expect, it } from 'vitest'
 import {
-  type LinkedNode,
   leastUsefulPeer,
-} from '../../../../protocol/dht/mesh/discovery/link-eviction.ts'
+  type LinkedNode,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { nodeIdFromBits } from '../small-mesh.ts'
 
 const SELF = nodeIdFromBits('')

@@ -8,7 +8,7 @@ import {
 import {
   DISCOVERY_CONNECT_DELAY_MS,
   DISCOVERY_MEMBERS_MAX,
-} from '../../../../protocol/dht/mesh/discovery/room-view.ts'
+} from '../../../../protocol/dht/mesh/discovery/rooms.ts'
 import {
   connectedPeers,
   countConnects,

@@ -6,12 +6,12 @@ import { ConnectionManager } from '../../../../protocol/connections/manager/mach
 import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
-import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
-import type {
-  DiscoveryEffect,
-  DiscoveryInput,
-} from '../../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/rooms.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
 import { World } from '../../../sim/simulator.ts'

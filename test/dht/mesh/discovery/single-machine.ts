@@ -2,12 +2,12 @@
 
 import { expect } from 'vitest'
 import { DISCOVERY_MARKERS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
-import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
-import type {
-  DiscoveryEffect,
-  DiscoveryInput,
-} from '../../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/rooms.ts'
 
 export const nodeIdStartingWith = (...first: readonly number[]) => {
   const place = new Uint8Array(32)

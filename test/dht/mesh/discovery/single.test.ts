@@ -19,7 +19,7 @@ import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machin
 import {
   DISCOVERY_CONNECT_DELAY_MS,
   type RoomPrefix,
-} from '../../../../protocol/dht/mesh/discovery/room-view.ts'
+} from '../../../../protocol/dht/mesh/discovery/rooms.ts'
 import {
   connectedPeers,
   enter,

@@ -5,9 +5,9 @@
 import { DropCounts } from '../../../../protocol/core/base/drops.ts'
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
-  type LinkedNode,
   leastUsefulPeer,
-} from '../../../../protocol/dht/mesh/discovery/link-eviction.ts'
+  type LinkedNode,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'
 import {
   encodeMesh,

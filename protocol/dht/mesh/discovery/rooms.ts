@@ -1,8 +1,7 @@
-// Tracks the members of one room in which mesh nodes find each other. The discovery machine
-// (machine.ts) has a `DiscoveryRoomView` for each room that it is in, and asks it whom to connect
-// to.
+// The rooms in which mesh nodes find each other: their names, and what a node knows about the
+// members of each one that it is in.
 
-import { compareDistance, hasPrefix } from '../../key-space.ts'
+import { bitAt, compareDistance, hasPrefix, leadingBits } from '../../key-space.ts'
 
 /**
  * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with
@@ -131,4 +130,56 @@ export class DiscoveryRoomView {
     this.#residents = undefined
     this.#residentsByDistance = undefined
   }
+}
+
+// ---- the names of the rooms ---------------------------------------------------------------------
+
+/** Every node starts in the room of the empty prefix. */
+export const ROOT_PREFIX: RoomPrefix = ''
+
+/** Applications cannot join rooms with such names (protocol/core/base/names.ts). */
+const ROOM_NAME_BASE = 'waypost/mesh'
+
+export function toRoomName(prefix: RoomPrefix): string {
+  return prefix === ROOT_PREFIX ? ROOM_NAME_BASE : `${ROOM_NAME_BASE}/${prefix}`
+}
+
+/** Extends a prefix of the node id by that id's next bit. */
+export function childPrefix(prefix: RoomPrefix, nodeId: Uint8Array): RoomPrefix {
+  return `${prefix}${bitAt(nodeId, prefix.length)}`
+}
+
+/**
+ * Returns a random prefix within a Kademlia bucket. The nodes of bucket n share their first n bits
+ * with us, and differ in the next one. The prefix has those n + 1 bits, or `length` if that is
+ * more.
+ */
+export function randomPrefixInBucket(
+  ownNodeId: Uint8Array,
+  bucket: number,
+  length: number,
+  random: () => number,
+): RoomPrefix {
+  const differingBit = bitAt(ownNodeId, bucket) === 0 ? '1' : '0'
+
+  let prefix = `${leadingBits(ownNodeId, bucket)}${differingBit}`
+  while (prefix.length < length) {
+    prefix += random() < 0.5 ? '0' : '1'
+  }
+
+  return prefix
+}
+
+/**
+ * Returns the prefix of a larger room in the same bucket, by halving the part that goes beyond the
+ * bucket's own bits. Returns undefined if the prefix already covers the whole bucket.
+ */
+export function shorterPrefixInBucket(prefix: RoomPrefix, bucket: number): RoomPrefix | undefined {
+  const bucketLength = bucket + 1
+  const extraLength = prefix.length - bucketLength
+  if (extraLength === 0) {
+    return undefined
+  }
+
+  return prefix.slice(0, bucketLength + Math.floor(extraLength / 2))
 }
