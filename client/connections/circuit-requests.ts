@@ -1,10 +1,8 @@
-// Signs and verifies the requests with which a peer opens a *circuit*, which is a path between
-// two peers through a third peer, the forwarder. A request travels through the forwarder that it
-// names. If it were not signed, any peer could forge a request that names itself as the forwarder.
-// The receiver would then use that circuit, and the forwarder that was really chosen would appear
-// to fail.
+// Signs and verifies the requests with which a peer opens a circuit. A request travels through the
+// forwarder that it names. If it were not signed, any peer could forge a request that names itself
+// as the forwarder. The receiver would then use that circuit, and the forwarder that was really
+// chosen would appear to fail.
 //
-// `from`, `to` and `forwarder` are endpoint keys, which each identify one connection of a peer.
 // Each request has a sequence number, so that the forwarder cannot replay an old one.
 
 import type { CircuitRoute } from '../../protocol/connections/forwarder-table.ts'

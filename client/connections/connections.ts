@@ -1,25 +1,35 @@
 // Creates the connection pool, bandwidth shaping (traffic.ts) and circuits of one client, and
 // routes incoming frames to them and to the overlays. loader.ts loads this file on first use.
-//
-// The *pool* opens and closes direct links. A *circuit* is a link that a third peer forwards. An
-// *overlay* is a mesh of links among the peers that joined the same name.
 
 import {
   type OverlayFrame,
   toEndpointKey,
   tryDecodeFrame,
 } from '../../protocol/connections/frames.ts'
-import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+import { DEGREE_MAX, SLOW_KBPS } from '../../protocol/connections/limits.ts'
+import {
+  CHOICES,
+  type ConnectionSettings,
+  DEFAULTS,
+  NUMBERS,
+  RATES,
+  SETTING_RANGES,
+} from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { Contact, Endpoint, FeatureHost } from '../core/index.ts'
+import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  checkChoice,
+  checkOptions,
+  type Contact,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  setAlarm,
+} from '../core/index.ts'
 import { extendCore, getLinks, getLinkTuning } from '../core/internals.ts'
 import { Circuits } from './circuits.ts'
-import { holdLink } from './held-link.ts'
 import type { Probes } from './paths/probes.ts'
 import { Pool } from './pool.ts'
-import { applySettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
@@ -54,12 +64,12 @@ export class Connections {
       this.pool.isHeld(peer),
     )
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
-    extendCore(host, { streamShaper: this.traffic.shaper })
+    extendCore(host, { streamShaper: this.traffic })
     host.report.status(() => ({
       held: this.#countHeldLinks(),
       circuits: this.circuits.size,
       // The peers that forward our circuits to other members of a room.
-      relays: this.circuits.inRooms.status,
+      relays: this.circuits.roomStatus,
       // During a call, a game or a live stream, bulk streams yield to that traffic.
       isLive: this.traffic.shouldBulkYield,
       supernodes: this.settings.supernodes,
@@ -81,7 +91,7 @@ export class Connections {
     }
 
     this.pool.onSettingsChanged()
-    void this.circuits.inRooms.onSettingsChanged()
+    void this.circuits.onSettingsChanged()
 
     for (const overlay of this.#overlays.values()) {
       overlay.onSettingsChanged()
@@ -101,7 +111,7 @@ export class Connections {
     getLinkTuning(this.host).configure({
       ...this.settings,
       redundancy: isSlow ? 'off' : redundancy,
-      shaper: this.traffic.shaper,
+      shaper: this.traffic,
     })
   }
 
@@ -186,5 +196,150 @@ export class Connections {
     } else {
       this.host.report.dropped('stale')
     }
+  }
+}
+
+/**
+ * Keeps one link open until the application releases it. A failure ends a holder's request to the
+ * pool, so we repeat that request each time.
+ */
+function holdLink(
+  { id, connectionId }: Endpoint,
+  host: FeatureHost,
+  pool: Pool,
+  traffic: Traffic,
+): HeldLink {
+  // The caller's object may be the core's whole link, which the application must not get.
+  const endpoint = { id, connectionId }
+  let state: HeldLink['state'] = 'connecting'
+
+  const release = () => {
+    state = 'released'
+    holder.close()
+  }
+
+  const onFailed = () => {
+    const isPeerGone = getLinks(host).find(endpoint) === undefined
+    if (isPeerGone) {
+      return release()
+    }
+
+    // Ask again in a later task, once the pool has finished handling the failure. The pool applies
+    // a backoff, and ignores the request if the link has been released by then.
+    state = 'connecting'
+    setAlarm(nowMs(), () => holder.hold(endpoint))
+  }
+
+  const holder = pool.createHolder({
+    changed: (_, linkState) => {
+      if (linkState === 'failed') {
+        onFailed()
+      } else {
+        state = linkState
+      }
+    },
+    // When the pool is full, we offer it no link to close.
+    leastUseful: () => undefined,
+  })
+
+  holder.hold(endpoint)
+  return {
+    peer: endpoint,
+    get state() {
+      return host.signal.aborted ? 'released' : state
+    },
+    get roundTripMs() {
+      return getLinks(host).find(endpoint)?.roundTripMs
+    },
+    get rateKbps() {
+      return traffic.measuredKbps(endpoint)
+    },
+    release,
+    [Symbol.dispose]: release,
+  }
+}
+
+// ---- the checks of `configure()` ----------------------------------------------------------------
+
+/** How long the answer to a ping may take on a slow but healthy link. */
+const PONG_WAIT_MS = 1_500
+
+/** In each pair, the first setting must not exceed the second. */
+const ORDERED_PAIRS = [
+  ['degreeLow', 'degree'],
+  ['degree', 'degreeHigh'],
+  ['linksMin', 'linksMax'],
+  ['serverLinksMin', 'serverLinksMax'],
+  ['suspectMs', 'failMs'],
+  ['hubsMin', 'hubsMax'],
+  ['hubReleasePercent', 'hubPromotePercent'],
+] as const
+
+/** Returns the settings with the changes applied. Throws if the result is invalid. */
+export function applySettings(
+  settings: ConnectionSettings,
+  changes: Partial<ConnectionSettings>,
+): ConnectionSettings {
+  checkOptions('configure', changes, Object.keys(DEFAULTS))
+
+  const merged = { ...settings, ...changes }
+  for (const [name, value] of Object.entries(merged)) {
+    if (name in CHOICES) {
+      checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
+    } else if (name in RATES || name in NUMBERS) {
+      checkNumber(name, value)
+    }
+  }
+
+  if (!Array.isArray(merged.supernodes) || !merged.supernodes.every(isPeerId)) {
+    throw new TypeError('configure: supernodes must be an array of peer ids')
+  }
+
+  for (const [low, high] of ORDERED_PAIRS) {
+    if (merged[low] > merged[high]) {
+      throw new RangeError(
+        `configure: ${low} (${merged[low]}) must not exceed ${high} (${merged[high]})`,
+      )
+    }
+  }
+
+  for (const [name, [min, max]] of Object.entries(SETTING_RANGES)) {
+    const value = merged[name as keyof typeof SETTING_RANGES]
+    if (value < min || value > max) {
+      throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
+    }
+  }
+
+  // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
+  if (merged.suspectMs < merged.pingIntervalMs + PONG_WAIT_MS) {
+    throw new RangeError(
+      `configure: suspectMs must exceed pingIntervalMs by at least ${PONG_WAIT_MS}`,
+    )
+  }
+
+  if (merged.degreeHigh > DEGREE_MAX) {
+    throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
+  }
+
+  return merged
+}
+
+function checkNumber(name: string, value: unknown): void {
+  if (typeof value !== 'number' || Number.isNaN(value)) {
+    throw new TypeError(`configure: ${name} must be a number`)
+  }
+
+  const mayBeZero = name === 'superLinks' || name === 'hubLinks'
+  if (value === 0 && mayBeZero) {
+    return
+  }
+
+  if (value <= 0) {
+    throw new RangeError(`configure: ${name} must be positive, not ${value}`)
+  }
+
+  // Only a rate may be `Infinity`, which means unlimited.
+  if (name in NUMBERS && !Number.isFinite(value)) {
+    throw new RangeError(`configure: ${name} must be finite`)
   }
 }

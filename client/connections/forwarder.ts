@@ -1,11 +1,8 @@
-// The middle of a *circuit*, which connects two peers that have no other path to each other. While
-// this client is their forwarder, it passes on their requests and *records* (encrypted packets),
-// and shares its bandwidth equally among the senders. Peers are identified by their endpoint keys,
-// which combine a peer id and a connection id.
+// The middle of a circuit. While this client is the forwarder of two peers, it passes on their
+// requests and records, and shares its bandwidth equally among the senders.
 //
 // We forward in two cases: between members of our rooms, along the routes that we have offered
-// them, and between two *neighbours* (peers to which we hold direct links) that we have introduced
-// to each other.
+// them, and between two neighbours that we have introduced to each other.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { CIRCUIT_TICK_MS, type ForwarderTable } from '../../protocol/connections/forwarder-table.ts'

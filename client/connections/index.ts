@@ -13,13 +13,19 @@ import {
   type Waypost,
   whenReady,
 } from '../core/index.ts'
-import type { Holder, HolderListener } from './holder.ts'
 import { getLoader } from './loader.ts'
-import type { ConnectionsStatus, HeldLink, Overlay, OverlayListener } from './types.ts'
+import type {
+  ConnectionsStatus,
+  HeldLink,
+  Holder,
+  HolderListener,
+  Overlay,
+  OverlayListener,
+} from './types.ts'
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 export type { Share } from '../../protocol/core/base/traffic.ts'
-export type { Holder, HolderListener } from './holder.ts'
+export type { Holder, HolderListener } from './types.ts'
 export { type RankedEdge, rankEdges } from './rank-edges.ts'
 export type {
   HeldLink,
@@ -124,5 +130,5 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
  * ones, until the signal is aborted. Features that stream continuously call this.
  */
 export function yieldToReliableMessages(waypost: Waypost, signal: AbortSignal): void {
-  getLoader(waypost).interactivity.countReliableMessages(signal)
+  getLoader(waypost).countReliableMessages(signal)
 }

@@ -1,21 +1,16 @@
-// Implements `joinOverlay`. An *overlay* is a mesh of direct links among the peers that joined the
-// same name. The topology machine (protocol/connections/topology) decides which few of them become
-// our neighbours. This file runs it, and connects it to the client's rooms and connection pool. The
-// machine identifies each running client by its *endpoint key*, a string made of its peer id and
-// its connection id. types.ts documents the public members.
-//
-// Candidates normally come from *groups* (groups.ts), which are hidden rooms at the edge. While the
-// edge is down, a neighbour can *introduce* a peer instead, and forwards our packets to it.
-// We publish our *traits* in those groups, such as whether this device can forward for others.
+// Implements `joinOverlay`. The topology machine (protocol/connections/topology) decides which
+// peers become our neighbours. This file runs it, and connects it to the connection pool and to the
+// groups (groups.ts), in which candidates normally meet. While the edge is down, a neighbour can
+// introduce a peer instead. types.ts documents the public members.
 
 import {
   type OverlayFrame,
   parseEndpointKey,
-  type TopologyMessage,
   toEndpointKey,
+  type TopologyMessage,
 } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
-import type { LinkState } from '../../protocol/connections/manager/types.ts'
+import type { LinkState } from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type {
@@ -24,17 +19,22 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
+import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
+import type { Circuits } from './circuits.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
-import type { Holder } from './holder.ts'
-import type { IntroducedCircuits } from './introduced-circuits.ts'
-import { OverlayNeighbours } from './overlay-neighbours.ts'
 import type { Traffic } from './traffic.ts'
-import type { Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
+import type {
+  Holder,
+  Overlay,
+  OverlayListener,
+  OverlaySendOptions,
+  OverlayStatus,
+} from './types.ts'
 
 /**
  * Minimum size of a message that is worth compressing. The lower threshold applies if our upload or
@@ -42,6 +42,14 @@ import type { Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from
  */
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
+
+interface Neighbour {
+  readonly endpoint: Endpoint
+  /** Limits the neighbour's incoming messages. */
+  readonly limiter: RateLimiter
+  /** True while the link is silent, but has not yet failed. */
+  isSuspected: boolean
+}
 
 export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #name: string
@@ -53,16 +61,17 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #host: FeatureHost
   readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
-  /** Our paths to the peers that a neighbour has introduced. */
-  readonly #introducedCircuits: IntroducedCircuits
+  /** Has our paths to the peers that a neighbour has introduced. */
+  readonly #circuits: Circuits
   readonly #groups: Groups
   /** Keeps the links to our neighbours open in the connection pool. */
   readonly #holder: Holder
   readonly #machine: Topology
   readonly #runner: MachineRunner<TopologyInput, TopologyEffect>
-  readonly #neighbours: OverlayNeighbours
   /** Aborted once we have left the overlay. */
   readonly #leaving = new AbortController()
+  readonly #listener: OverlayListener
+  readonly #neighbours = new Map<string, Neighbour>()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
     const { host, settings, traffic, circuits, pool } = connections
@@ -75,12 +84,12 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     }
 
     this.#host = host
+    this.#listener = listener
     this.#settings = settings
     this.#traffic = traffic
-    this.#introducedCircuits = circuits.introduced
+    this.#circuits = circuits
 
     // None of these parts calls back before the constructor has returned.
-    this.#neighbours = new OverlayNeighbours(listener, settings)
     this.#groups = new Groups(host, settings, (input) => this.#onGroupInput(input))
     this.#machine = this.#createMachine()
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -137,7 +146,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   get neighbours(): readonly Endpoint[] {
-    return this.#neighbours.endpoints
+    return [...this.#neighbours.values()].map(({ endpoint }) => endpoint)
   }
 
   get compressFromBytes(): number {
@@ -208,7 +217,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   receive(from: Endpoint, frame: OverlayFrame): void {
     const endpointKey = toEndpointKey(from)
-    if (!this.#neighbours.admitFrame(endpointKey)) {
+    if (!this.#admitFrame(endpointKey)) {
       return this.#host.report.dropped('rate-limited')
     }
 
@@ -220,11 +229,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         peer: endpointKey,
         message: frame.message,
         member: this.#groups.member(endpointKey),
-        introducer: this.#introducedCircuits.findIntroducer(from),
+        introducer: this.#circuits.findIntroducer(from),
       })
     }
 
-    const isFromNeighbour = this.#neighbours.deliver(endpointKey, frame.bytes)
+    const isFromNeighbour = this.#deliver(endpointKey, frame.bytes)
     if (!isFromNeighbour) {
       this.#host.report.dropped('unknown-peer')
     }
@@ -233,7 +242,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #onGroupInput(input: TopologyInput): void {
     // Once the edge is back, it carries our packets better than an introducer does.
     if (input.kind === 'edge' && !input.isOffline) {
-      this.#introducedCircuits.closeAll()
+      this.#circuits.closeAllIntroduced()
     }
 
     this.#runner.dispatch(input)
@@ -251,7 +260,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #onLinkChanged(endpoint: Endpoint, state: LinkState): void {
     const endpointKey = toEndpointKey(endpoint)
     if (state !== 'failed') {
-      this.#neighbours.setSuspected(endpointKey, state === 'suspected')
+      this.#setSuspected(endpointKey, state === 'suspected')
     }
 
     if (state === 'suspected') {
@@ -293,7 +302,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'neighbour':
         // The listener may have left the overlay while handling an earlier effect.
         if (!this.#leaving.signal.aborted) {
-          this.#neighbours.update(effect.peer, effect.isNeighbour)
+          this.#updateNeighbour(effect.peer, effect.isNeighbour)
         }
         return
     }
@@ -307,7 +316,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       if (introducer === undefined) {
         this.#groups.connect(endpoint)
       } else {
-        this.#introducedCircuits.open(endpointKey, introducer)
+        this.#circuits.openIntroduced(endpointKey, introducer)
       }
     })
   }
@@ -315,5 +324,54 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #sendTopologyMessage(endpointKey: string, message: TopologyMessage): void {
     const frame = { kind: 'topology', overlay: this.#id, message } as const
     void this.#traffic.sendNow(parseEndpointKey(endpointKey), frame)
+  }
+
+  // ---- our neighbours ---------------------------------------------------------------------------
+
+  /** Adds or removes a neighbour. */
+  #updateNeighbour(endpointKey: string, isNeighbour: boolean): void {
+    const endpoint = parseEndpointKey(endpointKey)
+    if (isNeighbour) {
+      const limiter = new RateLimiter()
+      this.#neighbours.set(endpointKey, { endpoint, limiter, isSuspected: false })
+    } else {
+      this.#neighbours.delete(endpointKey)
+    }
+
+    this.#listener.neighbour(endpoint, isNeighbour)
+  }
+
+  /** Counts a frame against its sender's rate limit. Returns false if a neighbour exceeds that. */
+  #admitFrame(endpointKey: string): boolean {
+    const neighbour = this.#neighbours.get(endpointKey)
+    const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#settings
+    return neighbour === undefined || neighbour.limiter.take({ perSecond, burst }, 1, nowMs()).ok
+  }
+
+  /** Passes a message to the listener. Returns false if its sender is not a neighbour. */
+  #deliver(endpointKey: string, bytes: Uint8Array): boolean {
+    const neighbour = this.#neighbours.get(endpointKey)
+    if (neighbour === undefined) {
+      return false
+    }
+
+    this.#setSuspected(endpointKey, false) // A message proves that the neighbour is alive.
+    this.#listener.message(neighbour.endpoint, bytes)
+    return true
+  }
+
+  #setSuspected(endpointKey: string, isSuspected: boolean): void {
+    const neighbour = this.#neighbours.get(endpointKey)
+    if (neighbour === undefined || neighbour.isSuspected === isSuspected) {
+      return
+    }
+
+    neighbour.isSuspected = isSuspected
+
+    if (isSuspected) {
+      this.#listener.suspected?.(neighbour.endpoint)
+    } else {
+      this.#listener.recovered?.(neighbour.endpoint)
+    }
   }
 }

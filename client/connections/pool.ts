@@ -1,18 +1,14 @@
 // The connection pool of a client. It runs the connection manager (protocol/connections/manager),
 // reports the state of the core's links to it, and opens and closes links as it decides.
-//
-// The manager decides which direct links are open. Each feature that needs links gets a *holder*,
-// and a link stays open while somebody holds it. Peers are identified by their endpoint keys, which
-// combine a peer id and a connection id.
 
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import { CONNECTING_MAX } from '../../protocol/connections/limits.ts'
-import { ConnectionManager } from '../../protocol/connections/manager/machine.ts'
-import type {
-  LinkReport,
-  ManagerEffect,
-  ManagerInput,
-} from '../../protocol/connections/manager/types.ts'
+import {
+  ConnectionManager,
+  type LinkReport,
+  type ManagerEffect,
+  type ManagerInput,
+} from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import {
   type Endpoint,
@@ -23,8 +19,8 @@ import {
 } from '../core/index.ts'
 import { extendCore, getLinks, isServer } from '../core/internals.ts'
 import type { Circuits } from './circuits.ts'
-import type { Holder, HolderListener } from './holder.ts'
 import type { Traffic } from './traffic.ts'
+import type { Holder, HolderListener } from './types.ts'
 
 interface Hold {
   /** Called before each attempt, for rooms whose members connect only on request. */
@@ -171,7 +167,7 @@ export class Pool {
 
       case 'close':
         // A neighbour that introduced the peer to us may still be forwarding this link.
-        this.#circuits.introduced.close(endpointKey)
+        this.#circuits.closeIntroduced(endpointKey)
         getLinks(this.#host).close(endpoint)
         return
 

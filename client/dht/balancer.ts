@@ -1,8 +1,6 @@
-// Implements `openBalancer`, which sends each request to one of a room's members that offer a
-// *capability*, such as 'gpu'. Peers list their capabilities in their *announcements*, which are
-// signed records in the DHT. This file looks those up, and sends the requests.
-// protocol/dht/balancer.ts chooses the member, and decides whether a failed request may be
-// repeated.
+// Implements `openBalancer`, which sends each request to one of a room's members that announce a
+// capability. This file looks those up, and sends the requests. protocol/dht/balancer.ts chooses
+// the member, and decides whether a failed request may be repeated.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'

@@ -57,7 +57,7 @@ interface ListedBlock {
   readonly length: number
 }
 
-export interface StoredContent {
+interface StoredContent {
   readonly root: ContentAddress
   /** When the content expires, in milliseconds since 1970. */
   readonly untilMs: number

@@ -1,6 +1,5 @@
-// Creates and recognizes the errors of failed DHT queries. A *refusal* is the reason why a record
-// was not accepted, such as `expired`. It comes either from the DHT, or from our own check of the
-// DHT's answer, and becomes the `cause` of the error.
+// Creates and recognizes the errors of failed DHT queries. An error's `cause` is a `DhtRefusal`,
+// which comes either from the DHT or from our own check of its answer.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'

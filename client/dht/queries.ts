@@ -1,28 +1,35 @@
-// All reads and writes of DHT records pass through this file. It queries two sources in parallel:
-// the edge, and the *mesh* of peers that store records for each other. Neither is trusted, so each
-// answer is verified (answer-checker.ts), which yields a *verdict*: `ok`, `nothing`, `refused`,
-// `invalid` or `unreachable`.
+// All reads and writes of DHT records pass through this file. It queries the edge and the mesh in
+// parallel. Neither is trusted, so each answer is verified, which yields a `Verdict`. Whatever
+// fails a check is also counted as dropped in the client's metrics.
 //
 // A read uses the edge's value if that arrives in time, and otherwise the mesh's. If neither has a
 // value, the edge's verdict says why, or the mesh's if the edge is unreachable. Any verdict other
 // than `ok` or `nothing` makes the read throw. `#write` describes how the result of a write is
 // chosen.
 
-import { sleep } from '../../protocol/core/base/promises.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { isProvided, verifyProviderListHead } from '../../protocol/dht/crypto/provider-list.ts'
+import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import type { DhtAnswer, DhtRequest, Key } from '../../protocol/dht/types.ts'
-import { AnswerChecker, type DhtHost, type FoundRecord } from './answer-checker.ts'
-import type { Provider } from './api.ts'
-import { isTemporary, refusedError, unverifiedError } from './errors.ts'
 import {
-  awaitBestVerdict,
-  chooseVerdict,
-  NOTHING_FOUND,
-  UNREACHABLE,
-  type Verdict,
-  valueOrThrow,
-} from './verdicts.ts'
+  type DhtAnswer,
+  type DhtDrop,
+  type DhtRefusal,
+  type DhtRequest,
+  isDhtRefusal,
+  type Key,
+  recordExpiryMs,
+  type StoredRecord,
+  type Verified,
+} from '../../protocol/dht/types.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { EdgeClock } from '../core/internals.ts'
+import type { Provider } from './api.ts'
+import { invalidAnswerError, isTemporary, refusedError, unverifiedError } from './errors.ts'
 
 /**
  * Limits on retrying after a temporary refusal: the maximum delay that the edge may request, and
@@ -38,6 +45,19 @@ const DHT_TRIES_MAX = 3
 const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
 
 const ANY_REGION = ''
+
+/**
+ * The outcome of verifying one source's answer. For any outcome other than `ok`, the other
+ * source's answer may be used instead.
+ */
+type Verdict<Value> =
+  | { readonly kind: 'ok'; readonly value: Value }
+  | { readonly kind: 'nothing' }
+  | { readonly kind: 'refused'; readonly reason: DhtRefusal; readonly error: WaypostError }
+  /** The answer failed verification. */
+  | { readonly kind: 'invalid'; readonly error: WaypostError }
+  /** `error` is undefined if the source simply did not answer. */
+  | { readonly kind: 'unreachable'; readonly error: unknown }
 
 /** The client never sends `closest`, which only the edge's HTTP API offers. */
 export type SourceRequest = Exclude<DhtRequest, { kind: 'closest' }>
@@ -59,15 +79,27 @@ export interface DhtSource {
 /** Verifies an answer that is neither empty nor a refusal. */
 type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
 
+/** The parts of the client that are needed to sign and verify records. */
+export interface DhtHost extends Pick<FeatureHost, 'suite'> {
+  readonly edge: { readonly clock: EdgeClock }
+  readonly report: { dropped(reason: DhtDrop): void }
+}
+
+export interface FoundRecord {
+  readonly record: Verified<StoredRecord>
+  /**
+   * When the source will delete the record, or when the record itself expires if that is sooner.
+   */
+  readonly expiresAtMs: number
+}
+
 export class DhtQueries {
   readonly #edge: DhtSource
   readonly #mesh: DhtSource
   readonly #host: DhtHost
-  readonly #checker: AnswerChecker
 
   constructor(host: DhtHost, edge: DhtSource, mesh: DhtSource) {
     this.#host = host
-    this.#checker = new AnswerChecker(host)
     this.#edge = edge
     this.#mesh = mesh
   }
@@ -82,7 +114,7 @@ export class DhtQueries {
     type: 'signed' | 'value',
     { fallback, ...options }: QueryOptions & { readonly fallback?: FoundRecord | undefined },
   ): Promise<FoundRecord | undefined> {
-    const check = (answer: DhtAnswer) => this.#checker.checkRecord(answer, key)
+    const check = (answer: DhtAnswer) => this.#checkRecord(answer, key)
     const request = { kind: 'get', key, of: type } as const
     const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
     void this.#reportDisagreement(edgeVerdict, meshVerdict)
@@ -118,7 +150,7 @@ export class DhtQueries {
     limit: number,
     options: QueryOptions,
   ): Promise<readonly Provider[]> {
-    const check = (answer: DhtAnswer) => this.#checker.checkProviders(answer, key, limit)
+    const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
     const request = { kind: 'providers', key, limit, near: ANY_REGION } as const
     const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
 
@@ -138,7 +170,7 @@ export class DhtQueries {
    * or temporarily overloaded.
    */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
-    const check = (answer: DhtAnswer) => this.#checker.checkStored(answer)
+    const check = (answer: DhtAnswer) => this.#checkStored(answer)
 
     const edgeVerdict = this.#verify(this.#queryEdge(request, signal), check)
     const writeToMesh = () => this.#verify(this.#queryMesh(request, edgeVerdict, { signal }), check)
@@ -241,6 +273,98 @@ export class DhtQueries {
       this.#host.report.dropped('disagreement')
     }
   }
+
+  /** Checks the answer to a write. The verdict's value is the time at which the entry expires. */
+  #checkStored(answer: DhtAnswer): Verdict<number> {
+    if (answer.kind !== 'stored') {
+      return this.#dropUnexpected()
+    }
+
+    return { kind: 'ok', value: answer.expiresAtMs }
+  }
+
+  async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
+    if (answer.kind !== 'record') {
+      return this.#dropUnexpected()
+    }
+
+    const dateMs = this.#host.edge.clock.dateMs()
+    const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
+
+    if (isDhtRefusal(record)) {
+      return this.#dropInvalid(record)
+    }
+
+    const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
+    return { kind: 'ok', value: { record, expiresAtMs } }
+  }
+
+  /**
+   * An entry is valid if its peer signed the list's head, and its Merkle path shows that the head
+   * covers this key.
+   */
+  async #checkProviders(
+    answer: DhtAnswer,
+    key: Key,
+    limit: number,
+  ): Promise<Verdict<readonly Provider[]>> {
+    if (answer.kind !== 'providers') {
+      return this.#dropUnexpected()
+    }
+
+    const nowMs = this.#host.edge.clock.dateMs()
+    const heads = await Promise.all(
+      answer.heads
+        .slice(0, limit)
+        .map((bytes) => verifyProviderListHead(this.#host.suite, bytes, nowMs)),
+    )
+
+    const found = new Map<string, Provider>()
+    let lastFailure: Verdict<never> | undefined
+
+    for (const { peer, headIndex, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
+      const head = heads[headIndex]
+      if (head === undefined) {
+        lastFailure = this.#dropInvalid('malformed')
+        continue
+      }
+
+      // If a head has failed verification, we have the reason in its place.
+      if (isDhtRefusal(head)) {
+        lastFailure = this.#dropInvalid(head)
+        continue
+      }
+
+      const providesKey = equalBytes(head.peer, peer) && isProvided(head, { key, index, path })
+      if (!providesKey) {
+        lastFailure = this.#dropInvalid('wrong-key')
+        continue
+      }
+
+      const id = peerIdText(peer)
+      const expiresAt = Math.min(expiresAtMs, recordExpiryMs(head))
+      found.set(id, { peer: id, region: head.region, expiresAt })
+    }
+
+    if (found.size > 0) {
+      return { kind: 'ok', value: [...found.values()] }
+    }
+
+    return lastFailure ?? NOTHING_FOUND
+  }
+
+  #dropUnexpected(): Verdict<never> {
+    this.#host.report.dropped('unexpected')
+    return {
+      kind: 'invalid',
+      error: unverifiedError('the answer does not match the request'),
+    }
+  }
+
+  #dropInvalid(reason: DhtRefusal): Verdict<never> {
+    this.#host.report.dropped(toDropReason(reason))
+    return { kind: 'invalid', error: invalidAnswerError(reason) }
+  }
 }
 
 /** Returns the expiry time from the verdict of a write. */
@@ -257,4 +381,77 @@ function expiryOrThrow(verdict: Verdict<number>): number {
 
 function isEmpty(answer: DhtAnswer): boolean {
   return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
+}
+
+function toDropReason(reason: DhtRefusal): DhtDrop {
+  const dropReasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
+  return dropReasons.find((known) => known === reason) ?? 'malformed'
+}
+
+/** Returns the expiry time that the record's signer has set. A value is unsigned and has none. */
+function signedExpiryMs(record: StoredRecord): number {
+  if (record.kind === 'ipns') {
+    return record.expiresAtMs
+  }
+
+  if (record.kind === 'value') {
+    return Number.POSITIVE_INFINITY
+  }
+
+  return recordExpiryMs(record)
+}
+
+// ---- choosing between the verdicts of the two sources -------------------------------------------
+
+/**
+ * After the mesh finds a record, the lookup waits this long for the edge, which may have a newer
+ * version.
+ */
+const EDGE_GRACE_MS = 1_000
+
+const NOTHING_FOUND = { kind: 'nothing' } as const
+
+const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
+
+/**
+ * Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets
+ * one more second to answer.
+ */
+async function awaitBestVerdict<Value>(
+  edge: Promise<Verdict<Value>>,
+  mesh: Promise<Verdict<Value>>,
+): Promise<Verdict<Value>> {
+  const first = await Promise.race([edge, mesh])
+
+  // Once either source has found something, an edge that stays silent counts as unreachable.
+  const fromEdge =
+    first.kind === 'ok' ? await withDeadline(edge, EDGE_GRACE_MS, () => UNREACHABLE) : await edge
+
+  return fromEdge.kind === 'ok' ? fromEdge : chooseVerdict(fromEdge, await mesh)
+}
+
+/** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
+function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
+  if (mesh.kind === 'ok') {
+    return mesh
+  }
+
+  const hasOnlyMeshAnswered = edge.kind === 'unreachable' && mesh.kind !== 'unreachable'
+  return hasOnlyMeshAnswered ? mesh : edge
+}
+
+/** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
+function valueOrThrow<Value>(verdict: Verdict<Value>): Value | undefined {
+  if (verdict.kind === 'ok') {
+    return verdict.value
+  }
+
+  if (verdict.kind === 'nothing') {
+    return undefined
+  }
+
+  throw (
+    verdict.error ??
+    new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
+  )
 }

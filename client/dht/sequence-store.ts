@@ -3,7 +3,7 @@
 // version. The numbers of our own records are stored separately, so that reading many other records
 // cannot evict them.
 //
-// The numbers are grouped into *pages*, each of which is one value in storage. A page consists of a
+// The numbers are grouped into pages, each of which is one value in storage. A page consists of a
 // version byte and a list of entries, with the most recently used last. An entry is a record's key
 // (32 bytes) and its sequence number (8 bytes).
 
@@ -13,8 +13,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
-import type { Storage } from '../core/index.ts'
-import { withLock } from '../core/index.ts'
+import { type Storage, withLock } from '../core/index.ts'
 
 /**
  * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used
@@ -26,7 +25,7 @@ const PAGE = t.prefixed(1, t.list(t.record({ key: t.bytes(KEY_BYTES), sequence: 
 
 type Page = Map<string, { readonly key: Uint8Array; readonly sequence: bigint }>
 /** `own` is for records that this identity published, and `seen` for those that it looked up. */
-export type SequenceOrigin = 'own' | 'seen'
+type SequenceOrigin = 'own' | 'seen'
 
 export class SequenceStore {
   readonly #storage: Storage

@@ -1,14 +1,14 @@
-// Publishes and resolves the DHT's signed records, on behalf of dht.ts and announcer.ts. A *name*
-// is a value that a peer publishes under a label of its choice, and an *announcement* describes the
-// peer itself. Each new version of a record has a higher sequence number, which lets a reader
-// reject a version older than one it has already seen.
+// Publishes and resolves names and announcements. Each new version of a record has a higher
+// sequence number, which lets a reader reject a version older than one it has already seen.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Signer } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
+import { compareRecords } from '../../protocol/dht/records/precedence.ts'
 import {
   type ParsedSignedRecord,
   readSignedRecord,
@@ -20,11 +20,9 @@ import {
   type SignedRecord,
   type Verified,
 } from '../../protocol/dht/types.ts'
-import type { DhtHost, FoundRecord } from './answer-checker.ts'
 import type { Published } from './api.ts'
 import { unverifiedError } from './errors.ts'
-import type { DhtQueries, QueryOptions } from './queries.ts'
-import { RecentRecords } from './recent-records.ts'
+import type { DhtHost, DhtQueries, FoundRecord, QueryOptions } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
 /**
@@ -33,7 +31,7 @@ import type { SequenceStore } from './sequence-store.ts'
  */
 const PUBLISH_TRIES_MAX = 3
 
-export interface RecordToPublish {
+interface RecordToPublish {
   readonly kind: SignedKind
   /**
    * The bytes of a name's label. It is empty for an announcement, of which a peer has only one.
@@ -43,11 +41,11 @@ export interface RecordToPublish {
   readonly ttlMs: number
 }
 
-export interface ResolvedRecord extends Published {
+interface ResolvedRecord extends Published {
   readonly value: Uint8Array
 }
 
-export interface PublishedRecord extends Published {
+interface PublishedRecord extends Published {
   readonly record: Verified<SignedRecord>
 }
 
@@ -55,15 +53,19 @@ interface FoundSignedRecord extends FoundRecord {
   readonly record: Verified<SignedRecord>
 }
 
+/** This many records take at most 600 KB of memory. */
+const RECENT_RECORDS_MAX = 64
+
 export class SignedRecords {
   readonly #host: DhtHost
   readonly #identity: Signer
   readonly #queries: DhtQueries
   readonly #sequences: SequenceStore
-  readonly #recent = new RecentRecords()
 
   /** Publications of the same key run one at a time. */
   readonly #queues = new Map<string, SerialQueue>()
+  /** The newest version of each record that we have recently published or looked up. */
+  readonly #recentRecords = new BoundedMap<string, Verified<SignedRecord>>(RECENT_RECORDS_MAX)
 
   constructor(host: DhtHost, identity: Signer, queries: DhtQueries, sequences: SequenceStore) {
     this.#host = host
@@ -114,7 +116,7 @@ export class SignedRecords {
       const outcome = await this.#queries.put(key, record.bytes, signal)
       if (outcome !== 'stale') {
         const storedUntilMs = outcome
-        this.#recent.keepNewest(record, this.#host.edge.clock.dateMs())
+        this.#keepNewest(record, this.#host.edge.clock.dateMs())
         return { sequence, expiresAt: Math.min(storedUntilMs, recordExpiryMs(record)), record }
       }
 
@@ -155,7 +157,7 @@ export class SignedRecords {
     }
 
     // If we have a newer version in memory than the one that was found, we return that one.
-    const newest = this.#recent.keepNewest(found.record, this.#host.edge.clock.dateMs())
+    const newest = this.#keepNewest(found.record, this.#host.edge.clock.dateMs())
     const isFromMemory = newest !== found.record
     if (isFromMemory && !equalBytes(newest.bytes, found.record.bytes)) {
       this.#host.report.dropped('stale')
@@ -196,7 +198,7 @@ export class SignedRecords {
     options: QueryOptions,
   ): Promise<FoundSignedRecord | undefined> {
     const cached =
-      kind === 'name' ? this.#recent.get(key, this.#host.edge.clock.dateMs()) : undefined
+      kind === 'name' ? this.#findRecent(key, this.#host.edge.clock.dateMs()) : undefined
     const fallback = cached && { record: cached, expiresAtMs: recordExpiryMs(cached) }
 
     const found = await this.#queries.findRecord(key, 'signed', { ...options, fallback })
@@ -213,6 +215,21 @@ export class SignedRecords {
     throw unverifiedError(
       `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,
     )
+  }
+
+  /** Returns the record of this key, unless it has expired. */
+  #findRecent(key: Key, dateMs: number): Verified<SignedRecord> | undefined {
+    const known = this.#recentRecords.get(toBase64url(key))
+    return known !== undefined && recordExpiryMs(known) > dateMs ? known : undefined
+  }
+
+  /** Keeps and returns the newer of this record and the version that we already have. */
+  #keepNewest(record: Verified<SignedRecord>, dateMs: number): Verified<SignedRecord> {
+    const known = this.#findRecent(record.key, dateMs)
+    const newest = known !== undefined && compareRecords(known, record) > 0 ? known : record
+    this.#recentRecords.set(toBase64url(record.key), newest)
+
+    return newest
   }
 }
 

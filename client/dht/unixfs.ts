@@ -115,7 +115,7 @@ function sum(numbers: readonly number[]): number {
   return numbers.reduce((total, value) => total + value, 0)
 }
 
-export interface Child {
+interface Child {
   readonly address: ContentAddress
   /** The length of the content under this child. */
   readonly bytes: number

@@ -1,6 +1,6 @@
 // The types of `waypost/node`.
 
-import type { Transport } from '../../protocol/node/transports.ts'
+import type { Transport } from '../../protocol/node/addresses.ts'
 import type { ClientOptions, Closable, On, PeerId } from '../core/index.ts'
 
 /** The options of `createClient()` in Node, in addition to those that browsers have. */

@@ -1,18 +1,31 @@
-// A *direct path* connects two peers without the edge's relay. In Node, the client's core asks this
-// connector to create those paths (node-path.ts), which use TCP or WebRTC. The connector also holds
-// what all paths share: the TCP listener, our addresses and the WebRTC library.
+// In Node, the client's core asks this connector to create its direct paths (node-path.ts), which
+// use TCP or WebRTC. The connector also holds what all paths share: the TCP listener, our
+// addresses, what we know about our NAT, and the WebRTC library.
 
-import { type Address, addressText, parseAbilities } from '../../protocol/node/addresses.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { NatType } from '../../protocol/core/webrtc/paths/nat.ts'
+import {
+  type Abilities,
+  type Address,
+  addressText,
+  parseAbilities,
+  transportsBetween,
+} from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
-import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
-import type { Endpoint, FeatureHost } from '../core/index.ts'
-import { type Connector, type DirectPathHost, extendCore } from '../core/internals.ts'
+import { findPortStep, predictedCandidates } from '../../protocol/node/port-prediction.ts'
+import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
+import {
+  type Connector,
+  type DirectPathHost,
+  extendCore,
+  type NatObservation,
+  observeNat,
+} from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
-import { interfaceHosts } from './local-addresses.ts'
-import { NatProbe } from './nat-probe.ts'
+import { interfaceHosts, mayDial } from './local-addresses.ts'
 import { NodePath } from './node-path.ts'
 import { PortMapping } from './port-mapping.ts'
-import { PublicIp } from './public-ip.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
 import { TcpListener } from './tcp-listener.ts'
 
@@ -29,24 +42,35 @@ interface Transports {
   readonly rtcLibrary: RtcLibrary | undefined
 }
 
+const ADDRESS_CACHE_MS = 60_000
+/** How long a connection attempt waits for the edge to report our address. */
+const ADDRESS_TIMEOUT_MS = 2_000
+
+/**
+ * ICE waits at most this long for a prediction, which leaves time to repeat a lost STUN request
+ * once.
+ */
+const PREDICTION_TIMEOUT_MS = 1_000
+
 export class NodeConnector implements Connector, Transports {
   readonly connectionsMax = NODE_CONNECTIONS_MAX
   readonly host: FeatureHost
   readonly options: NodeOptions
-  /** Learns our public IP address from the edge. */
-  readonly publicIp: PublicIp
-  readonly natProbe = new NatProbe()
   readonly tcpListener: TcpListener | undefined
   readonly rtcLibrary: RtcLibrary | undefined
   readonly #mapping: PortMapping | undefined
   readonly #paths = new Set<NodePath>()
   /** The addresses at which peer discovery (finder.ts) has reached peers, by connection id. */
   readonly #knownAddresses = new Map<string, Address>()
+  #ipRequest: Promise<void> = Promise.resolve()
+  #ipValidUntilMs = 0
+  #publicIp: string | undefined
+  /** The result of the last `detectNat`. */
+  #natObservation: NatObservation | undefined
 
   private constructor(host: FeatureHost, options: NodeOptions, transports: Transports) {
     this.host = host
     this.options = options
-    this.publicIp = new PublicIp(host)
     this.tcpListener = transports.tcpListener
     this.rtcLibrary = transports.rtcLibrary
 
@@ -93,7 +117,7 @@ export class NodeConnector implements Connector, Transports {
       return []
     }
 
-    const publicIp = this.publicIp.current
+    const publicIp = this.#publicIp
     const addresses = interfaceHosts()
       .filter((ip) => ip !== publicIp)
       .map((ip) => ({ host: ip, port }))
@@ -113,7 +137,7 @@ export class NodeConnector implements Connector, Transports {
       port: this.tcpListener?.port,
       addresses: this.addresses.map(addressText),
       mapping: this.#mapping?.status,
-      portStep: this.natProbe.portStep,
+      portStep: this.#portStep,
       // A path has a transport only once it is open.
       connections: [...this.#paths].flatMap(({ peer, transport }) =>
         transport ? [{ peer, transport }] : [],
@@ -136,10 +160,6 @@ export class NodeConnector implements Connector, Transports {
   accepts(offer: string): boolean {
     const common = transportsBetween(this.abilities, parseAbilities(offer))
     return common.some((transport) => transport !== 'relay')
-  }
-
-  detectNat(stunUrls: readonly string[]) {
-    return this.natProbe.detect(stunUrls)
   }
 
   create(pathHost: DirectPathHost, offer: string | undefined): NodePath {
@@ -167,5 +187,93 @@ export class NodeConnector implements Connector, Transports {
 
   forgetAddress({ connectionId }: Endpoint): void {
     this.#knownAddresses.delete(connectionId)
+  }
+
+  // ---- our public IP address --------------------------------------------------------------------
+
+  /** The address that the edge last reported. Behind a NAT, we have no other way to learn it. */
+  get publicIp(): string | undefined {
+    return this.#publicIp
+  }
+
+  /** Requests our address from the edge, unless the cached one is still fresh. Never rejects. */
+  async refreshPublicIp(): Promise<void> {
+    if (nowMs() >= this.#ipValidUntilMs) {
+      this.#ipValidUntilMs = nowMs() + ADDRESS_CACHE_MS
+
+      const fetched = this.#fetchPublicIp().catch(
+        this.host.report.failure('requesting our public address'),
+      )
+      const timedOut = sleep(ADDRESS_TIMEOUT_MS, undefined, { ref: false })
+      this.#ipRequest = Promise.race([fetched, timedOut])
+    }
+
+    await this.#ipRequest
+  }
+
+  async #fetchPublicIp(): Promise<void> {
+    const response = await this.host.edge.fetch('v1/address', {
+      isBackground: true,
+      signal: this.host.signal,
+    })
+    const { address } = await response.json()
+
+    // An address that no peer may dial is not worth advertising. The port is arbitrary.
+    if (typeof address === 'string' && mayDial({ host: address, port: 443 })) {
+      this.#publicIp = address
+    }
+  }
+
+  // ---- our NAT, whose ports may be predictable (protocol/node/port-prediction.ts) ---------------
+
+  /** The distance between the ports that the NAT assigns, or undefined if they have no pattern. */
+  get #portStep(): number | undefined {
+    const publicAddresses = this.#natObservation?.mapped ?? []
+    return findPortStep(publicAddresses)
+  }
+
+  /**
+   * Asks the STUN servers for the NAT's type. Rejects if the type stays unknown and a server's name
+   * could not be resolved.
+   */
+  async detectNat(stunUrls: readonly string[]): Promise<NatType> {
+    this.#natObservation = await observeNat(stunUrls)
+
+    const { nat, lookupErrors } = this.#natObservation
+    if (nat === 'unknown' && lookupErrors.length > 0) {
+      throw lookupErrors[0]
+    }
+
+    return nat
+  }
+
+  /**
+   * Resolves to ICE candidates for the ports that our NAT will probably assign next, or to none if
+   * they cannot be predicted. The two peers must try the ports in different orders, and
+   * `isOfferer` selects ours.
+   */
+  async predictPorts(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
+    if (stunUrls.length === 0 || !this.#isWorthPredicting()) {
+      return []
+    }
+
+    // Every connection from our network uses up a port, so we need a fresh observation.
+    const observed = await withDeadline(
+      observeNat(stunUrls),
+      PREDICTION_TIMEOUT_MS,
+      () => undefined,
+    )
+
+    const publicAddresses = observed?.mapped ?? []
+    return predictedCandidates(publicAddresses, isOfferer)
+  }
+
+  #isWorthPredicting(): boolean {
+    // Until we know the NAT, it may be symmetric.
+    if (this.#natObservation === undefined) {
+      return true
+    }
+
+    return this.#natObservation.nat === 'symmetric' || this.#portStep !== undefined
   }
 }

@@ -1,13 +1,15 @@
 // Implements `findPeers`, with which Node peers that use the same group name find each other. A
-// finder polls its *sources* (a list, mDNS, DNS, the DHT) for addresses. The dialler machine
-// decides when to dial each one, and introductions.ts turns the socket into a link. The finder also
-// meets peers in a hidden room at the edge.
+// finder polls its sources for addresses. The dialler machine decides when to dial each one, and
+// introductions.ts turns the socket into a link. The finder also meets peers in a hidden room at
+// the edge.
 //
-// An endpoint (one running client of a peer) that we meet in either way is a *candidate*. It is
-// *verified*, and revealed to the application, once it has proved to group-members.ts that it knows
-// the group's name. Publicly, a group is known only by a tag that is derived from that name.
+// An endpoint that we meet in either way is a candidate. Once its link works, both peers prove that
+// they know the group's name. Only then is it verified, and revealed to the application, until the
+// link breaks.
 
-import { addressText } from '../../protocol/node/addresses.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import {
   type DialAttempt,
   Dialler,
@@ -16,24 +18,24 @@ import {
 } from '../../protocol/node/dialler.ts'
 import { REDIAL_MS, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
 import {
+  checkOptions,
   type Endpoint,
   type FeatureHost,
   Listeners,
   MachineRunner,
-  type Meeting,
   meet,
+  type Meeting,
   nowMs,
+  oncePer,
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
-import type { FindPeersOptions, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
+import { getLinks } from '../core/internals.ts'
+import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
-import { checkFindPeers } from './finder-options.ts'
-import { GroupKey } from './group-key.ts'
-import { GroupMembers } from './group-members.ts'
+import { GroupKey, TAG_BYTES } from './group-key.ts'
 import { Introductions } from './introductions.ts'
 import { Mdns } from './mdns.ts'
-import { getOpenGroups } from './open-groups.ts'
 import { dhtSource, dnsSource } from './sources.ts'
 
 /** Timeout for one query to a source. */
@@ -41,6 +43,26 @@ const SOURCE_TIMEOUT_MS = 20_000
 
 /** The expiry of a candidate that stays for as long as it is in the edge's room. */
 const WHILE_IN_ROOM = Number.POSITIVE_INFINITY
+
+/** Maximum number of peers per finder. Further peers are ignored. */
+const VERIFIED_PEERS_MAX = 256
+
+/**
+ * An endpoint that may belong to the group. We send it our proof of membership as soon as its link
+ * works.
+ */
+interface Candidate {
+  readonly endpoint: Endpoint
+  /** The name of the source that found it, such as 'edge'. */
+  readonly source: string
+  /** When to give up on the candidate. */
+  readonly expiresAtMs: number
+  isProofSent: boolean
+}
+
+/** The kinds of message. Both carry the sender's proof, and a request also asks for one back. */
+const REQUEST = 0
+const REPLY = 1
 
 export class Finder {
   readonly api: PeerFinder
@@ -52,30 +74,28 @@ export class Finder {
   readonly #dialler: MachineRunner<DiallerInput<Endpoint>, DiallerEffect>
   readonly #mdns: Mdns | undefined
   readonly #sources: readonly PeerSource[]
-  readonly #members: GroupMembers
   readonly #closing = new AbortController()
   readonly #timers: readonly ReturnType<typeof setInterval>[]
   #room: Meeting | undefined
+  /** Both maps are keyed by connection id. */
+  readonly #candidates = new Map<string, Candidate>()
+  readonly #verified = new Map<string, NodePeer & Endpoint>()
 
   constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
     const { host } = connector
-    checkFindPeers(name, options, {
-      hasToken: connector.options.token !== undefined,
-      hasTcp: connector.tcpListener !== undefined,
-    })
+    checkFindPeers(name, options, connector)
     host.signal.throwIfAborted()
 
     this.#host = host
     this.#options = options
     this.#key = new GroupKey(host.self.network, name)
 
-    const openGroups = getOpenGroups(host)
-    if (openGroups.has(this.#key.tagText)) {
+    const openFinders = getOpenFinders(host)
+    if (openFinders.has(this.#key.tagText)) {
       throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
     }
 
-    this.#members = this.#createMembers()
-    openGroups.add(this.#key.tagText, { members: this.#members, close: () => this.#close() })
+    openFinders.set(this.#key.tagText, this)
 
     this.#introductions = this.#createIntroductions(connector)
     this.#dialler = this.#createDialler()
@@ -90,27 +110,18 @@ export class Finder {
     this.#search()
   }
 
-  #createMembers(): GroupMembers {
-    return new GroupMembers(this.#host, this.#key, {
-      closed: this.#closing.signal,
-      isAccepted: (id) => this.#isAccepted(id),
-      onJoin: (peer) => this.#listeners.emit('join', peer),
-      onLeave: (peer) => this.#listeners.emit('leave', peer),
-    })
-  }
-
   #createIntroductions(connector: NodeConnector): Introductions {
     return new Introductions(connector, this.#key.tag, {
-      mayAdd: (id) => this.#members.mayAdd(id),
-      isVerified: (endpoint) => this.#members.isVerified(endpoint),
+      mayAdd: (id) => this.#mayAdd(id),
+      isVerified: (endpoint) => this.isVerified(endpoint),
       onIntroduced: (endpoint, source) =>
-        this.#members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
+        this.#addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
   }
 
   #createDialler(): MachineRunner<DiallerInput<Endpoint>, DiallerEffect> {
     const isWanted = (endpoint: Endpoint) =>
-      endpoint.id !== this.#host.self.id && !this.#members.isVerified(endpoint)
+      endpoint.id !== this.#host.self.id && !this.isVerified(endpoint)
 
     const dialler = new Dialler({ isWanted, random: Math.random })
     return new MachineRunner(dialler, (effect) => this.#performDiallerEffect(effect))
@@ -128,12 +139,12 @@ export class Finder {
   }
 
   #createApi(): PeerFinder {
-    const members = this.#members
-    const close = async () => this.#close()
+    const verified = this.#verified
+    const close = async () => this.close()
 
     return {
       get peers() {
-        return members.peers
+        return [...verified.values()]
       },
       on: (event, listener, options) => this.#listeners.add(event, listener, options),
       close,
@@ -204,19 +215,19 @@ export class Finder {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (endpoint) => {
         // The endpoint may have left the room by the time that this callback runs.
-        if (!this.#members.mayAdd(endpoint.id) || !room.has(endpoint)) {
+        if (!this.#mayAdd(endpoint.id) || !room.has(endpoint)) {
           return false
         }
 
         room.connect(endpoint)
-        this.#members.addCandidate(endpoint, 'edge', WHILE_IN_ROOM)
+        this.#addCandidate(endpoint, 'edge', WHILE_IN_ROOM)
         return true
       },
-      memberLeft: (endpoint) => this.#members.removeCandidate(endpoint),
+      memberLeft: ({ connectionId }) => void this.#candidates.delete(connectionId),
       closed: (reason) => {
         // The next search joins the room again.
         this.#room = undefined
-        this.#members.removeCandidatesFrom('edge')
+        this.#removeCandidatesFrom('edge')
         this.#reportProblem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
       },
     })
@@ -225,7 +236,7 @@ export class Finder {
   }
 
   #expireAndRedial(): void {
-    this.#members.expireCandidates()
+    this.#expireCandidates()
     this.#dialler.dispatch({ kind: 'wake' })
   }
 
@@ -277,13 +288,13 @@ export class Finder {
     }
   }
 
-  #close(): void {
+  close(): void {
     if (this.#closing.signal.aborted) {
       return
     }
 
     this.#closing.abort()
-    getOpenGroups(this.#host).remove(this.#key.tagText)
+    getOpenFinders(this.#host).delete(this.#key.tagText)
 
     for (const timer of this.#timers) {
       clearInterval(timer)
@@ -292,6 +303,234 @@ export class Finder {
     this.#mdns?.close()
     this.#room?.leave()
     this.#introductions.close()
-    this.#members.clear()
+    this.#verified.clear() // This does not report that the peers have left.
+  }
+
+  // ---- who belongs to the group -----------------------------------------------------------------
+
+  /** Returns true if there is room for this peer, and nothing rules it out. */
+  #mayAdd(id: PeerId): boolean {
+    const { self, peers } = this.#host
+    const isFull = this.#verified.size >= VERIFIED_PEERS_MAX
+    if (isFull || id === self.id || peers.isBlocked(id)) {
+      return false
+    }
+
+    return this.#isAccepted(id)
+  }
+
+  isVerified({ id, connectionId }: Endpoint): boolean {
+    return this.#verified.get(connectionId)?.id === id
+  }
+
+  /**
+   * Records an endpoint that may belong to the group, and connects to it. If it is already a
+   * candidate, it keeps its original source and the later of the two expiry times, and we send it
+   * our proof again.
+   */
+  #addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
+    const endpoint = { id, connectionId }
+    const existing = this.#candidates.get(connectionId)
+    if (existing !== undefined && existing.expiresAtMs > expiresAtMs) {
+      existing.isProofSent = false
+    } else {
+      this.#candidates.set(connectionId, {
+        endpoint,
+        source: existing?.source ?? source,
+        expiresAtMs,
+        isProofSent: false,
+      })
+    }
+
+    getLinks(this.#host).connect(endpoint)
+    this.reviewLink(endpoint)
+  }
+
+  #removeCandidatesFrom(source: string): void {
+    for (const [connectionId, candidate] of this.#candidates) {
+      if (candidate.source === source) {
+        this.#candidates.delete(connectionId)
+      }
+    }
+  }
+
+  #expireCandidates(): void {
+    for (const [connectionId, { expiresAtMs }] of this.#candidates) {
+      if (expiresAtMs <= nowMs()) {
+        this.#candidates.delete(connectionId)
+      }
+    }
+  }
+
+  /** Sends our proof when a candidate's link starts to work. Removes a peer whose link broke. */
+  reviewLink({ connectionId }: Endpoint): void {
+    const candidate = this.#candidates.get(connectionId)
+    const verified = this.#verified.get(connectionId)
+    const endpoint = verified ?? candidate?.endpoint
+    if (endpoint === undefined || this.#closing.signal.aborted) {
+      return
+    }
+
+    if (this.#isReachable(endpoint)) {
+      if (candidate !== undefined && !candidate.isProofSent) {
+        this.#sendProof(endpoint, REQUEST)
+        candidate.isProofSent = true
+      }
+
+      return
+    }
+
+    // The link is down. If it comes back, both sides must prove their membership again.
+    if (candidate !== undefined) {
+      candidate.isProofSent = false
+    }
+
+    if (verified !== undefined) {
+      this.#verified.delete(connectionId)
+      this.#listeners.emit('leave', verified)
+    }
+  }
+
+  #isReachable(endpoint: Endpoint): boolean {
+    return getLinks(this.#host).find(endpoint)?.isReachable === true
+  }
+
+  #sendProof(to: Endpoint, kind: typeof REQUEST | typeof REPLY): void {
+    const message = Buffer.concat([
+      this.#key.tag,
+      Uint8Array.of(kind),
+      this.#key.proof(this.#host.self, to),
+    ])
+
+    this.#host.peers.send(to, message).catch((error: WaypostError) => {
+      // If the link has ended, we send the proof again when it comes back.
+      if (error.code !== 'peer-unreachable') {
+        this.#host.report.failure('proving our membership')(error)
+      }
+    })
+  }
+
+  /**
+   * A message is `tag ‖ kind ‖ proof`. Every finder sees every message, and ignores those with the
+   * tag of another group.
+   */
+  receive(from: Endpoint, message: Uint8Array): void {
+    const tag = message.subarray(0, TAG_BYTES)
+    const kind = message[TAG_BYTES]
+    const proof = message.subarray(TAG_BYTES + 1)
+    if (!equalBytes(tag, this.#key.tag)) {
+      return
+    }
+
+    // The application's `accept` is called only for a peer that we have not verified yet.
+    const isProof = this.#key.isProof(proof, from, this.#host.self)
+    const isMember = isProof && (this.isVerified(from) || this.#mayAdd(from.id))
+    if (!isMember) {
+      return this.#host.report.dropped('not-a-member')
+    }
+
+    if (kind === REQUEST) {
+      this.#sendProof(from, REPLY)
+    }
+
+    if (!this.isVerified(from) && this.#isReachable(from)) {
+      this.#addPeer(from)
+    }
+  }
+
+  #addPeer({ id, connectionId }: Endpoint): void {
+    const source = this.#candidates.get(connectionId)?.source ?? 'incoming'
+    const peer = { id, connectionId, source }
+
+    this.#verified.set(connectionId, peer)
+
+    // Let the application use the link, and start a direct connection if it is still relayed.
+    getLinks(this.#host).reveal(peer)
+    getLinks(this.#host).connect(peer)
+
+    this.#listeners.emit('join', peer)
+  }
+}
+
+/**
+ * Returns a client's open finders, by tag. Its messages and link changes are not addressed to a
+ * particular group, so they are passed on to all finders.
+ */
+const getOpenFinders = oncePer((host: FeatureHost) => {
+  const finders = new Map<string, Finder>()
+
+  host.peers.onMessage((from, bytes) => {
+    for (const finder of finders.values()) {
+      finder.receive(from, bytes)
+    }
+  })
+
+  // Links to the members of a group stay open even while they are idle.
+  getLinks(host).holdWhile((endpoint) =>
+    [...finders.values()].some((finder) => finder.isVerified(endpoint)),
+  )
+  getLinks(host).onChange((endpoint) => {
+    for (const finder of finders.values()) {
+      queueMicrotask(() => finder.reviewLink(endpoint))
+    }
+  })
+
+  host.signal.addEventListener('abort', () => {
+    for (const finder of finders.values()) {
+      finder.close()
+    }
+  })
+
+  return finders
+})
+
+/** Throws a TypeError if the arguments are invalid, or do not suit the client's own options. */
+function checkFindPeers(name: string, options: FindPeersOptions, connector: NodeConnector): void {
+  if (typeof name !== 'string' || name === '') {
+    throw new TypeError(
+      "findPeers: the second argument must be the name of the group, such as 'printers'",
+    )
+  }
+
+  checkOptions('findPeers', options, ['mdns', 'edge', 'dht', 'dns', 'list', 'sources', 'accept'])
+
+  const { mdns, dht, dns, list, sources, accept } = options
+  for (const flag of ['mdns', 'edge', 'dht'] as const) {
+    if (typeof (options[flag] ?? true) !== 'boolean') {
+      throw new TypeError(`findPeers: ${flag} must be a boolean`)
+    }
+  }
+
+  if (dns !== undefined && (typeof dns !== 'string' || !/^[\w.-]+$/.test(dns))) {
+    throw new TypeError("findPeers: dns must be a domain, such as 'example.com'")
+  }
+
+  if (list !== undefined && !(Array.isArray(list) && list.every(parseAddress))) {
+    throw new TypeError(
+      "findPeers: list must be an array of addresses, such as ['10.0.0.7:4000'] or ['ID@example.com:4000']",
+    )
+  }
+
+  const isSource = (source: PeerSource) =>
+    typeof source?.name === 'string' && typeof source.find === 'function'
+  if (sources !== undefined && !(Array.isArray(sources) && sources.every(isSource))) {
+    throw new TypeError('findPeers: sources must be a list of { name, find }')
+  }
+
+  if (accept !== undefined && typeof accept !== 'function') {
+    throw new TypeError('findPeers: accept must be a function')
+  }
+
+  if (connector.options.token !== undefined && accept === undefined) {
+    throw new TypeError(
+      'findPeers: discovered peers present no token, so a client with a token must set `accept`',
+    )
+  }
+
+  const needsTcp = Boolean(mdns || dht || dns || list || sources)
+  if (needsTcp && connector.tcpListener === undefined) {
+    throw new TypeError(
+      'findPeers: every source except the edge needs TCP; leave out `tcp: false` and `relayOnly`',
+    )
   }
 }

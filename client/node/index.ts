@@ -20,7 +20,7 @@ import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './ap
 import { NodeConnector } from './connector.ts'
 import { Finder } from './finder.ts'
 
-export type { Transport } from '../../protocol/node/transports.ts'
+export type { Transport } from '../../protocol/node/addresses.ts'
 export type {
   FindPeersOptions,
   MappingStatus,

@@ -1,9 +1,12 @@
 // Lets two Node peers meet without the edge, on behalf of finder.ts. One dials the other over TCP,
-// and each sends an *introduction*: the tag that identifies their group, its peer id, and its
-// connection id. socket-circuits.ts then runs a link over the socket.
+// and each sends an introduction. The socket then takes the place of a room at the edge, and relays
+// the link's frames as a circuit.
 //
-// An introduction is only a claim. A socket is *verified* once the peer has proved over it that it
-// has that id and belongs to the group. Until then, it is closed after a timeout, or to make room.
+// Anyone can claim an endpoint's id. So every socket with that claim becomes a circuit, until one
+// is proven by a frame that only the endpoint can have made. The link then answers on that one, and
+// further sockets are refused. An impostor can therefore neither keep the real peer out, nor take
+// its place. A socket whose peer has not also proved that it belongs to the group is closed after a
+// timeout, or to make room.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -13,10 +16,10 @@ import { SESSION_BYTES as CONNECTION_ID_BYTES } from '../../protocol/core/wire/f
 import type { Address } from '../../protocol/node/addresses.ts'
 import { VERIFY_MS } from '../../protocol/node/limits.ts'
 import type { Endpoint } from '../core/index.ts'
+import { type CircuitEnd, getLinks } from '../core/internals.ts'
+import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { TAG_BYTES } from './group-key.ts'
-import { type CircuitConnector, SocketCircuits } from './socket-circuits.ts'
-import type { TcpListener } from './tcp-listener.ts'
 
 /**
  * Maximum number of sockets that are not verified yet. Beyond this, we close the oldest of the
@@ -27,16 +30,21 @@ const UNVERIFIED_MAX = 256
 const NO_ANSWER_MESSAGE =
   'no answer; check that the peer is running, uses the same name and network, and accepts this id'
 
-export interface IntroductionsOwner {
+interface IntroductionsOwner {
   mayAdd(id: PeerId): boolean
   isVerified(endpoint: Endpoint): boolean
   /** Called when a link exists to an endpoint that may belong to the group. */
   onIntroduced(endpoint: Endpoint, source: string): void
 }
 
-interface IntroductionsConnector extends CircuitConnector {
-  /** Undefined if TCP is off. */
-  readonly tcpListener: TcpListener | undefined
+type IntroductionsConnector = Pick<
+  NodeConnector,
+  'host' | 'tcpListener' | 'rememberAddress' | 'forgetAddress'
+>
+
+interface SocketCircuit {
+  readonly endpoint: Endpoint
+  readonly end: CircuitEnd
 }
 
 export class Introductions {
@@ -45,8 +53,8 @@ export class Introductions {
   readonly #owner: IntroductionsOwner
   readonly #ownIntroduction: Uint8Array
   readonly #sockets = new Set<FrameSocket>()
-  readonly #circuits: SocketCircuits
   readonly #stopExpecting: (() => void) | undefined
+  readonly #circuits = new Map<FrameSocket, SocketCircuit>()
 
   constructor(connector: IntroductionsConnector, tag: Uint8Array, owner: IntroductionsOwner) {
     const { bytes: peerIdBytes, session: connectionIdBytes } = connector.host.self
@@ -54,7 +62,6 @@ export class Introductions {
     this.#groupTag = tag
     this.#owner = owner
     this.#ownIntroduction = Buffer.concat([tag, peerIdBytes, connectionIdBytes])
-    this.#circuits = new SocketCircuits(connector)
     this.#stopExpecting = connector.tcpListener?.expect('introduction', tag, (socket, payload) =>
       this.#answerIncoming(socket, payload),
     )
@@ -69,7 +76,7 @@ export class Introductions {
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
     this.#track(socket)
 
-    // These handlers serve only until the first frame. `attach` then replaces them.
+    // These handlers serve only until the first frame. `#attach` then replaces them.
     socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER_MESSAGE))
     socket.onFrame = (kind, payload) => {
       const endpoint = kind === 'introduction' ? this.#parseIntroduction(payload) : undefined
@@ -90,7 +97,7 @@ export class Introductions {
       }
 
       const reached = { host: socket.tcp.remoteAddress ?? address.host, port: address.port }
-      this.#circuits.attach(socket, endpoint, reached)
+      this.#attach(socket, endpoint, reached)
       this.#owner.onIntroduced(endpoint, source)
     }
 
@@ -124,14 +131,14 @@ export class Introductions {
     if (isSelf) {
       socket.close()
     } else {
-      this.#circuits.attach(socket, endpoint)
+      this.#attach(socket, endpoint)
       this.#owner.onIntroduced(endpoint, 'incoming')
     }
   }
 
   #isVerified(socket: FrameSocket): boolean {
-    const endpoint = this.#circuits.findProvenEndpoint(socket)
-    return endpoint !== undefined && this.#owner.isVerified(endpoint)
+    const circuit = this.#circuits.get(socket)
+    return circuit?.end.isProven === true && this.#owner.isVerified(circuit.endpoint)
   }
 
   /** Remembers a new socket until it closes, and makes room for it among the unverified ones. */
@@ -168,5 +175,52 @@ export class Introductions {
 
     const id = peerIdText(introduction.subarray(TAG_BYTES, peerIdEnd))
     return { id, connectionId: toBase64url(introduction.subarray(peerIdEnd)) }
+  }
+
+  // ---- links over the sockets -------------------------------------------------------------------
+
+  /**
+   * Takes over the socket and its handlers, and either runs the link over it or closes it.
+   * `dialled` is its address, if it is we who have dialled.
+   */
+  #attach(socket: FrameSocket, endpoint: Endpoint, dialled?: Address): void {
+    const links = getLinks(this.#connector.host)
+    const rivals = this.#circuitsTo(endpoint)
+
+    const end = links.openCircuit(endpoint, (frame) => socket.send('control', frame), {
+      isCutOff: rivals.length > 0 && !rivals.some((rival) => rival.end.isProven),
+      source: socket.tcp.remoteAddress ?? '',
+    })
+
+    // The endpoint is blocked, or can already be reached.
+    if (end === undefined) {
+      return socket.close()
+    }
+
+    this.#circuits.set(socket, { endpoint, end })
+    if (dialled !== undefined) {
+      this.#connector.rememberAddress(endpoint, dialled)
+    }
+
+    socket.raiseFrameSizeLimit()
+    socket.onFrame = (kind, frame) => (kind === 'control' ? end.receive(frame) : socket.close())
+    socket.onClose = () => {
+      this.#circuits.delete(socket)
+      end.close()
+
+      if (this.#circuitsTo(endpoint).length === 0) {
+        this.#connector.forgetAddress(endpoint)
+
+        if (!links.find(endpoint)?.isReachable) {
+          links.close(endpoint)
+        }
+      }
+    }
+  }
+
+  #circuitsTo({ id, connectionId }: Endpoint): SocketCircuit[] {
+    return [...this.#circuits.values()].filter(
+      ({ endpoint }) => endpoint.id === id && endpoint.connectionId === connectionId,
+    )
   }
 }

@@ -4,7 +4,7 @@ import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { Address } from '../../protocol/node/addresses.ts'
 
-export const LOOPBACK = '127.0.0.1'
+const LOOPBACK = '127.0.0.1'
 
 /** Loopback, link-local and multicast addresses, and cloud metadata services. */
 const FORBIDDEN_RANGES = [

@@ -1,6 +1,5 @@
 // The mDNS source of `findPeers`. It advertises this peer on the local network as a DNS-SD service
-// (RFC 6763), and finds the peers that advertise the same *tag*, which is derived from the group
-// name that was passed to `findPeers`. The peer's id is not advertised.
+// (RFC 6763), and finds the peers that advertise the same tag. The peer's id is not advertised.
 
 import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'

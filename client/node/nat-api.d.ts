@@ -1,4 +1,4 @@
-// The part of the UPnP library that router-requests.ts uses. The library has no types.
+// The part of the UPnP library that port-mapping.ts uses. The library has no types.
 
 declare module '@silentbot1/nat-api/lib/upnp/index.js' {
   export default class UpnpClient {

@@ -2,16 +2,18 @@
 // the library's native API, because its browser polyfill (as of 0.33.4) cannot change ICE servers
 // and makes an offer as soon as a channel exists.
 
+import { SocketAddress } from 'node:net'
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { CarrierChannel } from '../../protocol/core/link/frames.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
+import { PREDICTED_PORTS } from '../../protocol/node/port-prediction.ts'
 import { DATA_CHANNELS } from '../core/internals.ts'
-import { PeerCandidates } from './peer-candidates.ts'
+import { ipFamily, mayDial } from './local-addresses.ts'
 
 export type RtcLibrary = typeof PeerConnection
 
-export interface RtcListener {
+interface RtcListener {
   onCandidate(candidate: string): void
   onOpen(): void
   onMessage(bytes: Uint8Array): void
@@ -44,6 +46,18 @@ export async function loadRtcLibrary(
   }
 }
 
+/** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
+const CANDIDATES_MAX = 32
+/**
+ * Maximum number of a peer's candidates with the same IP address. We cannot verify that the address
+ * is the peer's, so a peer could use candidates to aim our connectivity checks at someone else. The
+ * limit leaves room for the ports that a peer predicts for its NAT, and a few others.
+ */
+const CANDIDATES_PER_HOST_MAX = PREDICTED_PORTS + 4
+
+/** Captures the candidate's host and port. */
+const UDP_CANDIDATE = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i
+
 export class RtcConnection {
   readonly #pc: PeerConnection
   readonly #listener: RtcListener
@@ -53,10 +67,11 @@ export class RtcConnection {
    * its candidates earlier, DTLS could start before the offerer knows the peer's fingerprint.
    */
   #ownCandidates: string[] = []
-  readonly #peerCandidates = new PeerCandidates()
   /** Undefined until it is set. `mid` is the id of its media section. */
   #remoteDescription: { readonly mid: string } | undefined
   #state: 'connecting' | 'open' | 'closed' = 'connecting'
+  /** The IP address of each admitted candidate. */
+  readonly #addressByCandidate = new Map<string, string>()
 
   constructor(Connection: RtcLibrary, servers: readonly IceServer[], listener: RtcListener) {
     this.#listener = listener
@@ -108,14 +123,14 @@ export class RtcConnection {
 
     // Candidates inside the SDP must pass the same checks as those that arrive later.
     for (const [, candidate = ''] of sdp.matchAll(/^a=(candidate:.*)/gm)) {
-      this.#peerCandidates.tryAdmit(candidate)
+      this.#admitCandidate(candidate)
     }
 
     const mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), type)
     this.#remoteDescription = { mid }
 
-    for (const candidate of this.#peerCandidates.admitted) {
+    for (const candidate of this.#addressByCandidate.keys()) {
       this.#applyCandidate(candidate, mid)
     }
 
@@ -126,7 +141,7 @@ export class RtcConnection {
    * Adds a candidate of the peer if it is usable. It is held until the remote description is set.
    */
   addCandidate(candidate: string): void {
-    const isAdmitted = this.#peerCandidates.tryAdmit(candidate)
+    const isAdmitted = this.#admitCandidate(candidate)
     if (isAdmitted && this.#remoteDescription !== undefined) {
       this.#applyCandidate(candidate, this.#remoteDescription.mid)
     }
@@ -205,6 +220,32 @@ export class RtcConnection {
     this.#listener.onClose()
   }
 
+  /**
+   * Each candidate makes us send packets to an address of the peer's choice. Returns false if it is
+   * unusable, known, or over a limit.
+   */
+  #admitCandidate(candidate: string): boolean {
+    // `mayDial` accepts only IP addresses, so it also rejects a browser's mDNS names. The browser's
+    // connectivity checks reveal its address anyway.
+    const [, host, port] = UDP_CANDIDATE.exec(candidate) ?? []
+    if (host === undefined || !mayDial({ host, port: Number(port) })) {
+      return false
+    }
+
+    if (this.#addressByCandidate.has(candidate) || this.#addressByCandidate.size === CANDIDATES_MAX) {
+      return false
+    }
+
+    const address = canonicalHost(host)
+    const atAddress = [...this.#addressByCandidate.values()].filter((known) => known === address)
+    if (atAddress.length === CANDIDATES_PER_HOST_MAX) {
+      return false
+    }
+
+    this.#addressByCandidate.set(candidate, address)
+    return true
+  }
+
   #applyCandidate(candidate: string, mid: string): void {
     try {
       if (this.#state !== 'closed') {
@@ -243,4 +284,10 @@ function toNativeServers({ urls, username, credential }: IceServer): NativeServe
       ? [{ hostname, port: Number(port), username, password: credential, relayType: 'TurnUdp' }]
       : []
   })
+}
+
+/** An IP address has many spellings in IPv6 notation, which must all count as one address. */
+function canonicalHost(host: string): string {
+  const { address } = new SocketAddress({ address: host, family: ipFamily(host) })
+  return address.replace(/^::ffff:(?=\d+\.)/, '')
 }

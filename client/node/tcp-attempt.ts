@@ -1,5 +1,5 @@
-// One attempt to connect two Node peers over TCP (see protocol/node/README.md). The *offerer* and
-// the *answerer* both run this class:
+// One attempt to connect two Node peers over TCP (see protocol/node/README.md). The offerer and the
+// answerer both run this class:
 //
 // 1. Each puts its addresses and a random token into its offer or answer.
 // 2. Each dials all of the other's addresses, and sends `hello`. The answerer also replies with a
@@ -9,16 +9,15 @@
 // Both frames carry the hash of the receiver's token, which shows that they belong to this attempt.
 // The tokens travel over the encrypted link, so a stranger's socket is never chosen.
 //
-// In step 2, the peers also *punch*, which is TCP's simultaneous open: both dial each other at once
+// In step 2, the peers also punch, which is TCP's simultaneous open: both dial each other at once
 // from ports that they have announced, so that each NAT takes the incoming packets for a reply.
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { Address, TcpDescription } from '../../protocol/node/addresses.ts'
+import type { Address, TcpDescription, Transport } from '../../protocol/node/addresses.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
-import type { Transport } from '../../protocol/node/transports.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { mayDial } from './local-addresses.ts'
 import { ROUTING_KEY_BYTES, type TcpListener } from './tcp-listener.ts'
@@ -27,7 +26,7 @@ import { ROUTING_KEY_BYTES, type TcpListener } from './tcp-listener.ts'
 const PUNCH_TRIES = 5
 const PUNCH_SPACING_MS = 100
 
-export interface TcpAttemptOptions {
+interface TcpAttemptOptions {
   readonly listener: TcpListener
   readonly isOfferer: boolean
   readonly addresses: readonly Address[]

@@ -129,7 +129,7 @@ interface SweptColumns {
   readonly references: { readonly owner: SQLiteColumn; readonly head?: SQLiteColumn }
 }
 
-export function prepareSweeps(db: Database) {
+function prepareSweeps(db: Database) {
   return {
     records: prepareSweep(db, records, {
       major: records.slot,

@@ -1,6 +1,6 @@
 // Remembers which peers failed or misbehaved, and when they may be tried again. The connection pool
-// and each overlay have their own instance. A peer that has *failed* is retried with exponential
-// backoff, and one that is *avoided* is excluded for a fixed time.
+// and each overlay have their own instance. A peer that has failed is retried with exponential
+// backoff, and one that is avoided is excluded for a fixed time.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import { BoundedMap } from '../core/base/bounded-map.ts'

@@ -1,8 +1,5 @@
 // Defines the frames that the connections feature exchanges with other peers. README.md describes
 // their layout.
-//
-// A *circuit* connects two peers through a third one, the *forwarder* (or relay). An *overlay* is a
-// mesh in which each peer is linked to a few neighbours.
 
 import * as t from '../core/base/codec.ts'
 import { REGIONS } from '../core/edge/regions.ts'
@@ -84,7 +81,7 @@ const coordinateCodec = t.record({
 
 /**
  * A peer's position and load, from which peers that are close to each other form clusters
- * (topology/clusters.ts). The peer publishes it in the member list of the room in which the
+ * (topology/group.ts). The peer publishes it in the member list of the room in which the
  * overlay's peers meet.
  */
 export const placementCodec = t.record({

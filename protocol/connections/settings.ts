@@ -1,11 +1,7 @@
 // The settings that an application can change with `configure()`, and their defaults.
 //
-// An *overlay* is a mesh in which each peer is linked to a few neighbours. Large overlays give
-// long-lived, reachable peers a role: a *supernode* serves the whole overlay, and a *hub* the peers
-// near it.
-//
-// A peer *forwards* whatever it passes on for others. *Relaying* is one case of that: it carries
-// the whole link between two peers that have no other path to each other.
+// Relaying is one case of forwarding: a peer carries the whole link between two others that have no
+// other path to each other.
 
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS, PATH_PING_MS } from '../core/link/limits.ts'
 

@@ -60,7 +60,7 @@ export function parseShardName(name: string | null | undefined): ShardAddress | 
   return path.length === 2 && isRegion(region) ? { network, region, prefix } : undefined
 }
 
-export function isPrefix(text: string): boolean {
+function isPrefix(text: string): boolean {
   return text.length >= SHARD_ROOT_BITS && text.length <= SHARD_BITS_MAX && /^[01]*$/.test(text)
 }
 

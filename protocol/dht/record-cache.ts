@@ -23,7 +23,7 @@ export function toCacheKey(
 }
 
 /** Returns all cache keys of a DHT key. */
-export function allCacheKeys(network: string, key: Key): readonly string[] {
+function allCacheKeys(network: string, key: Key): readonly string[] {
   return RECORD_TYPES.map((type) => toCacheKey(network, { key, of: type }))
 }
 

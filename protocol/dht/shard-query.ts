@@ -27,7 +27,7 @@ import {
 
 // ---- across sites -------------------------------------------------------------------------------
 
-export interface PendingCopies {
+interface PendingCopies {
   readonly siteIndex: number
   readonly requests: readonly ShardRequest[]
 }

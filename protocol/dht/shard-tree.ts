@@ -13,7 +13,7 @@ import type { Key, Moved } from './types.ts'
 const DHT_SPLITS_KNOWN_MAX = 4_096
 
 /** Returns the shards at or below `prefix` that have not split. */
-export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
+function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
   if (!splits.has(prefix)) {
     return [prefix]
   }

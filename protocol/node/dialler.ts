@@ -1,7 +1,7 @@
-// Decides when a Node peer dials the TCP addresses at which it may find other peers. The addresses
-// come from several *sources*, each of which is one way of discovering them. An address is dialled
-// with backoff until a peer is found there, and again once that peer is lost. An address that
-// several sources report is dialled only once. The host, client/node/finder.ts, opens the sockets.
+// Decides when a Node peer dials the TCP addresses at which it may find other peers. An address is
+// dialled with backoff until a peer is found there, and again once that peer is lost. An address
+// that several sources report is dialled only once. The host, client/node/finder.ts, opens the
+// sockets.
 
 import type { Machine, Random } from '../core/base/machine-interface.ts'
 import { type Address, parseAddress } from './addresses.ts'
@@ -31,7 +31,7 @@ export type DiallerEffect =
   /** Only the first of a series of failures is reported. */
   | { readonly kind: 'unreachable'; readonly attempt: DialAttempt; readonly cause: unknown }
 
-export interface DiallerOptions<Peer> {
+interface DiallerOptions<Peer> {
   /** Returns false if the peer has already been found, or is this client itself. */
   isWanted(peer: Peer): boolean
   readonly random: Random

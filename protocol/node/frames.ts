@@ -8,7 +8,7 @@ import { FrameSplitter } from '../core/base/frame-splitter.ts'
 const KINDS = ['control', 'bulk', 'datagram', 'hello', 'chosen', 'introduction'] as const
 export type TcpFrameKind = (typeof KINDS)[number]
 
-export interface TcpFrame {
+interface TcpFrame {
   readonly kind: TcpFrameKind
   readonly payload: Uint8Array
 }

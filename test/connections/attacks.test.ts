@@ -7,7 +7,7 @@ import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import {
   OWN_RANDOM_LINKS,
   PER_NETWORK_LIMIT_MIN,
-} from '../../protocol/connections/topology/link-limits.ts'
+} from '../../protocol/connections/topology/slots.ts'
 import { FAILING_MS_MAX } from '../../protocol/connections/topology/occupant.ts'
 import { OverlayWorld } from './overlay-world.ts'
 

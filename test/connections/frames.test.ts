@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { applySettings } from '../../client/connections/settings.ts'
+import { applySettings } from '../../client/connections/connections.ts'
 import {
   encodeFrame,
   type Frame,

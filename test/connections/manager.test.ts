@@ -1,8 +1,11 @@
 // The pool of links: holds, retries, fault detection, idle links and eviction.
 
 import { describe, expect, it } from 'vitest'
-import { ConnectionManager } from '../../protocol/connections/manager/machine.ts'
-import type { LinkReport, ManagerInput } from '../../protocol/connections/manager/types.ts'
+import {
+  ConnectionManager,
+  type LinkReport,
+  type ManagerInput,
+} from '../../protocol/connections/manager/machine.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 
 /**

@@ -7,10 +7,10 @@ import {
   CIRCUIT_PROBE_TIMEOUT_MS,
   CIRCUIT_TICK_MS,
   ForwarderTable,
+  RequestGuard,
   type RoomMember,
 } from '../../protocol/connections/forwarder-table.ts'
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
-import { RequestGuard } from '../../protocol/connections/request-guard.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { expectReleased } from '../support/released.ts'
 import { seeded } from '../support/seeded-random.ts'

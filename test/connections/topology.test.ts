@@ -2,9 +2,12 @@
 
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
-import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/link-limits.ts'
+import {
+  SERVER_DEGREE,
+  ShapeChoice,
+  SUPER_DEGREE_MAX,
+} from '../../protocol/connections/topology/slots.ts'
 import { computeScore } from '../../protocol/connections/topology/occupant.ts'
-import { ShapeChoice } from '../../protocol/connections/topology/shape-choice.ts'
 import { CELLS, OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000

@@ -31,7 +31,7 @@ it('accepts a block only if it has the hash that was requested', async () => {
   const fetchByHashOf = (content: Uint8Array) =>
     reader.run(async (waypost) => {
       const host = getFeatureHost(waypost, 'dht')
-      const options = { host, findMoreProviders: async () => [], onProgress() {}, onClose() {} }
+      const options = { host, findMoreProviders: async () => [], onProgress() {} }
       const fetcher = new BlockFetcher(options, [provider.waypost.id as PeerId])
 
       const digest = await host.suite.hash.sha256(content)

@@ -6,7 +6,7 @@ import {
   BLOCK_STREAMS_MAX,
   BlockServer,
   STREAMS_PER_PEER_MAX,
-} from '../../client/dht/block-server.ts'
+} from '../../client/dht/content-provider.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type BlockAnswer,

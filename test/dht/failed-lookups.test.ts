@@ -2,7 +2,7 @@
 
 import { expect, it, vi } from 'vitest'
 import { RoomBalancer } from '../../client/dht/balancer.ts'
-import { Downloads } from '../../client/dht/downloads.ts'
+import { Download, Semaphore } from '../../client/dht/download.ts'
 
 it("reports a balancer's failed lookup, and does not claim that nobody is capable", async () => {
   const balancer = new RoomBalancer({
@@ -20,8 +20,8 @@ it("reports a balancer's failed lookup, and does not claim that nobody is capabl
 
 it('does not start a download that has already ended', async () => {
   const findProviders = vi.fn(async () => [])
-  const downloads = new Downloads({ queries: { findProviders } } as never)
-  const download = downloads.prepare({ block: {} } as never, new AbortController().signal)
+  const parts = { queries: { findProviders }, slots: new Semaphore(1) } as never
+  const download = new Download(parts, { block: {} } as never, new AbortController().signal)
 
   download.end(new Error('another block has failed'))
   await expect(download.fetchBlock({} as never)).rejects.toThrow('another block has failed')

@@ -3,7 +3,7 @@
 // in an announcement.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { PROVIDER_ROOM_LINGER_MS, PROVIDER_ROOMS_MAX } from '../../client/dht/rendezvous.ts'
+import { PROVIDER_ROOM_LINGER_MS, PROVIDER_ROOMS_MAX } from '../../client/dht/download.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'

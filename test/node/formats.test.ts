@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { isOnLink, mayDial } from '../../client/node/local-addresses.ts'
-import { findGateway } from '../../client/node/router-requests.ts'
+import { findGateway } from '../../client/node/port-mapping.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import {
   addressText,
@@ -11,10 +11,10 @@ import {
   parseAddress,
   parseTcpDescription,
   tcpLine,
+  transportsBetween,
 } from '../../protocol/node/addresses.ts'
 import { FrameReader, frameHeader } from '../../protocol/node/frames.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
-import { transportsBetween } from '../../protocol/node/transports.ts'
 
 it('reads the same frames wherever the stream is split', () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 8 })

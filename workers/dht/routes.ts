@@ -388,7 +388,7 @@ async function storeAndRespond(c: EdgeContext, request: WriteRequest): Promise<R
 
 // ---- the key in a path, which may be a CID, a PeerId or a bare multihash
 
-export interface ParsedKey {
+interface ParsedKey {
   readonly key: Key
   /** The hash function, if the key is a digest. */
   readonly hashCode: HashCode

@@ -202,7 +202,7 @@ const peerLists = new SharedLoads<PeerList>('a shard of the DHT', PEER_LISTS_CAC
  * each search in a small network would cost a request to every shard. The peers may be in any order
  * and exceed the request's limit, because `ShardQuery` sorts and trims them.
  */
-export async function queryClosest(
+async function queryClosest(
   shardName: string,
   request: ClosestRequest,
   send: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
@@ -259,7 +259,7 @@ const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
  * Returns the cost of the requests when each record is stored in `copies` regions. Reads are not
  * charged to the budget.
  */
-export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
+function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let rows = 0
   let bytes = 0
 

@@ -136,7 +136,7 @@ export async function withAddressTag(c: EdgeContext, request: ShardRequest): Pro
  * records that other peers signed, and these count against its own quota. Announcements and
  * provider lists must be signed by the sender itself.
  */
-export async function verifyWrite(
+async function verifyWrite(
   suite: VerifyingSuite,
   request: WriteRequest,
   sender: Uint8Array,
@@ -193,7 +193,7 @@ export function valueCacheUrl(network: string, key: Key): string {
   return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
 }
 
-export async function readCachedValue(
+async function readCachedValue(
   network: string,
   key: Key,
   nowMs: number,

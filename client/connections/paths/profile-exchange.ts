@@ -1,17 +1,18 @@
 // Exchanges network profiles with one peer, and uses them to decide whether to skip a direct
 // attempt, and which TURN server to use. The core reports the start and end of each attempt,
 // and passes on the peer's profiles. See protocol/connections/paths/README.md.
-//
-// A *profile* describes a client's network: the type of its NAT, a hash of its public address (its
-// *site*), and what it knows about TURN servers. An *attempt* is one try to connect directly.
 
 import { PathMonitor } from '../../../protocol/connections/paths/path-monitor.ts'
 import {
-  type Profile,
+  fastestServer,
   parseProfile,
+  type PerServer,
+  type Profile,
+  serversToTime,
   skipReason,
 } from '../../../protocol/connections/paths/profile.ts'
 import { NEVER } from '../../../protocol/core/base/units.ts'
+import { parseTurnServers, type TurnServer } from '../../../protocol/core/edge/bootstrap.ts'
 import type { DirectWatch } from '../../../protocol/core/link/direct-watch.ts'
 import type { SkipReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import {
@@ -20,26 +21,16 @@ import {
   RELAY_CENTS,
 } from '../../../protocol/core/webrtc/paths/limits.ts'
 import type { NegotiationObserver, ObservedNegotiation } from '../../core/internals.ts'
-import type { AttemptReporter } from './attempt-reports.ts'
-import type { LocalNetwork } from './local-network.ts'
-import { TurnChoice } from './turn-choice.ts'
-
-interface ProfileOptions {
-  readonly network: LocalNetwork
-  readonly reportAttempt: AttemptReporter
-  readonly repeatsDatagrams: () => boolean
-}
+import type { LocalNetwork, Probes } from './probes.ts'
 
 type AttemptOutcome = 'opened' | 'unreachable'
 
 export class ProfileExchange implements NegotiationObserver {
   readonly #negotiation: ObservedNegotiation
-  readonly #repeatsDatagrams: () => boolean
   readonly #network: LocalNetwork
-  readonly #reportAttempt: AttemptReporter
+  readonly #probes: Probes
   /** True on the side that decides for both peers. */
   readonly #isLeader: boolean
-  readonly #turnChoice: TurnChoice
   /**
    * The edge keeps statistics on which kinds of networks can connect to each other. A small share
    * of links ignore them and try anyway, so that the statistics stay current.
@@ -53,27 +44,16 @@ export class ProfileExchange implements NegotiationObserver {
   /** Set while the first NAT measurement is being put off. */
   #measurementTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(negotiation: ObservedNegotiation, options: ProfileOptions) {
+  /** The fields that we add to our profile. */
+  readonly #turnProfile: { turnScores?: PerServer; turnMs?: PerServer } = {}
+  #turnStep: 'scoring' | 'timing' | 'done' = 'scoring'
+  #turnServer: string | undefined
+
+  constructor(negotiation: ObservedNegotiation, network: LocalNetwork, probes: Probes) {
     this.#negotiation = negotiation
-    this.#repeatsDatagrams = options.repeatsDatagrams
-    this.#network = options.network
-    this.#reportAttempt = options.reportAttempt
+    this.#network = network
+    this.#probes = probes
     this.#isLeader = !negotiation.isPolite
-
-    // The callback runs once we have timed the TURN servers, and the peer needs those times.
-    this.#turnChoice = new TurnChoice(negotiation.shared.servers, options.network, () => {
-      this.#sendProfile()
-      this.#actOnProfiles()
-    })
-  }
-
-  /** The TURN server that the peers have chosen, if any. */
-  get turnServer(): string | undefined {
-    return this.#turnChoice.turnServer
-  }
-
-  get iceServers(): RTCIceServer[] | undefined {
-    return this.#turnChoice.iceServers
   }
 
   observeLink(direct: DirectWatch): PathMonitor {
@@ -86,7 +66,7 @@ export class ProfileExchange implements NegotiationObserver {
       return { direct: negotiation.usesTurn ? turnCents : 0, relay: mayRelay ? RELAY_CENTS : NEVER }
     }
 
-    return new PathMonitor(direct, { prices, repeatsDatagrams: this.#repeatsDatagrams })
+    return new PathMonitor(direct, { prices, repeatsDatagrams: () => this.#probes.repeatsDatagrams })
   }
 
   onEvent(event: AttemptOutcome | 'turn' | 'closed'): void {
@@ -144,7 +124,7 @@ export class ProfileExchange implements NegotiationObserver {
 
     // The chosen TURN server may be down, so from now on each peer uses its nearest ones again.
     if (!hasOpened) {
-      this.#turnChoice.forgetServer()
+      this.#turnServer = undefined
     }
 
     // The measurement that we have put off can no longer slow the attempt down.
@@ -153,14 +133,6 @@ export class ProfileExchange implements NegotiationObserver {
     }
 
     this.#actOnProfiles()
-  }
-
-  /** Begins the search for the best TURN server, once the connection is known to use TURN. */
-  #startTurnChoice(): void {
-    const hasStarted = this.#turnChoice.start()
-    if (hasStarted) {
-      this.#sendProfile()
-    }
   }
 
   receiveProfile(json: string): void {
@@ -220,18 +192,18 @@ export class ProfileExchange implements NegotiationObserver {
     if (this.#isLeader && this.#firstOutcome !== undefined) {
       const hasOpened = this.#firstOutcome === 'opened'
       const { connectionId } = this.#negotiation.link
-      this.#reportAttempt(this.#network.profile, this.#peerProfile, connectionId, hasOpened)
+      this.#probes.reportAttempt(this.#network.profile, this.#peerProfile, connectionId, hasOpened)
     }
 
     // A TURN server is chosen once both profiles have the scores and the times of the servers.
-    const hasChosenTurn = this.#turnChoice.advance(this.#peerProfile)
+    const hasChosenTurn = this.#advanceTurnChoice()
     if (hasChosenTurn && this.#isLeader && this.#negotiation.usesTurn) {
       this.#negotiation.dispatch({ kind: 'replace', inMs: 0 })
     }
   }
 
   #sendProfile(skip?: SkipReason): void {
-    const profile = { ...this.#network.profile, skip, ...this.#turnChoice.profile }
+    const profile = { ...this.#network.profile, skip, ...this.#turnProfile }
 
     // The peer needs our site to skip an attempt, and our scores to choose a TURN server.
     const isUseful = profile.site !== undefined || profile.turnScores !== undefined
@@ -241,5 +213,71 @@ export class ProfileExchange implements NegotiationObserver {
       this.#negotiation.sendSignal({ kind: 'profile', json: JSON.stringify(profile) })
       this.#lastSentProfile = profile
     }
+  }
+
+  // ---- the choice of a TURN server --------------------------------------------------------------
+
+  /** The host name of the chosen server. While it is undefined, each peer uses its nearest ones. */
+  get turnServer(): string | undefined {
+    return this.#turnServer
+  }
+
+  /** The ICE servers without any other TURN server than the chosen one, if there is one. */
+  get iceServers(): RTCIceServer[] | undefined {
+    const chosen = this.#turnServers.find(({ host }) => host === this.#turnServer)
+    return chosen && [...this.#negotiation.shared.servers.stun, chosen.server as RTCIceServer]
+  }
+
+  get #turnServers(): readonly TurnServer[] {
+    return parseTurnServers(this.#negotiation.shared.servers.credentials?.turnServers)
+  }
+
+  /**
+   * Begins the search for the best TURN server, once the connection is known to use TURN. The peers
+   * exchange their scores, time the servers with the best combined ones, exchange those times, and
+   * pick the lowest combined time, which is the same on both sides. They choose only once.
+   */
+  #startTurnChoice(): void {
+    const turnServers = this.#turnServers
+    if (this.#turnProfile.turnScores !== undefined || turnServers.length < 2) {
+      return
+    }
+
+    this.#turnProfile.turnScores = Object.fromEntries(
+      turnServers.map(({ host, score }) => [host, score]),
+    )
+    this.#sendProfile()
+  }
+
+  /** Takes the next step if both sides are ready for it. Returns true if it has chosen a server. */
+  #advanceTurnChoice(): boolean {
+    const peer = this.#peerProfile
+    const { turnScores, turnMs } = this.#turnProfile
+
+    if (this.#turnStep === 'scoring' && turnScores && peer.turnScores) {
+      this.#turnStep = 'timing'
+      void this.#timeServers(serversToTime(turnScores, peer.turnScores))
+    }
+
+    if (this.#turnStep === 'timing' && turnMs && peer.turnMs) {
+      this.#turnStep = 'done'
+      this.#turnServer = fastestServer(turnMs, peer.turnMs)
+      return this.#turnServer !== undefined
+    }
+
+    return false
+  }
+
+  async #timeServers(hosts: readonly string[]): Promise<void> {
+    const servers = this.#turnServers.filter(({ host }) => hosts.includes(host))
+    const timings = await Promise.all(
+      servers.map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)]),
+    )
+
+    this.#turnProfile.turnMs = Object.fromEntries(timings.filter(([, ms]) => ms !== undefined))
+
+    // The peer needs our times too.
+    this.#sendProfile()
+    this.#actOnProfiles()
   }
 }

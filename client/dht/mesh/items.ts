@@ -1,12 +1,6 @@
-// Verifies what the peers of the DHT store, and converts it to and from *items*. An item is what
-// the DHT's state machine works with: bytes with an expiry time. Of two versions of an item,
-// the one with the higher `sequence` wins, and `digest` breaks a tie.
-//
-// An item holds either a record or a *provider entry*, which says that a peer has the content with
-// some key.
-//
-// A peer signs the list of all keys that it provides at once. A provider entry consists of that
-// list's signed *head*, and a Merkle path which proves that the key is in the list.
+// Verifies records and provider entries, and converts them to and from the items that the mesh
+// machine works with. A provider entry consists of its list's head, and a Merkle path which proves
+// that the key is in the list.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'

@@ -1,23 +1,34 @@
-// Runs this client as a node of the mesh, the peer-to-peer half of the DHT. It hosts the mesh
-// machine, exchanges hellos with connected peers, and verifies records. The DHT queries the mesh
-// alongside the edge, and relies on the mesh alone while no edge is reachable.
-//
-// A *node id* is a peer's position in the key space, and costs a proof of work (node-id.ts). A
-// *neighbour* is a connected peer whose hello has proved its node id. An *item* is a record, or an
-// entry which says that a peer provides some content. The machine treats both alike.
-// peer-discovery.ts finds the peers to connect to, and mesh-queries.ts runs the DHT's requests.
+// Runs this client as a node of the mesh. It hosts the mesh machine, exchanges hellos with
+// connected peers, and turns each request of the DHT into one or more lookups. The DHT queries the
+// mesh alongside the edge, and relies on the mesh alone while no edge is reachable.
+// peer-discovery.ts finds the peers to connect to.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { verifyProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
+import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
+import { MESH_LOOKUPS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/messages.ts'
-import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
+import type {
+  ItemKind,
+  LookupResult,
+  LookupTarget,
+  MeshEffect,
+  MeshInput,
+  VerifiedItem,
+} from '../../../protocol/dht/mesh/types.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
-import type { DhtAnswer } from '../../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  isDhtRefusal,
+  recordExpiryMs,
+  refusal,
+} from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
 import {
   type FeatureHost,
@@ -28,8 +39,13 @@ import {
 } from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
 import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
-import { verifyItem } from './items.ts'
-import { MeshQueries } from './mesh-queries.ts'
+import {
+  providedKeyToItem,
+  recordToItem,
+  toProvidersAnswer,
+  toRecordAnswer,
+  verifyItem,
+} from './items.ts'
 import { HELLO, loadLocalNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
@@ -81,21 +97,32 @@ export function openMesh(waypost: Waypost): Mesh {
   return mesh
 }
 
+/**
+ * Maximum number of keys in a provider list that is published in the mesh. For each key, the list's
+ * 5 KB signed head is sent to twenty nodes.
+ */
+const MESH_PROVIDED_MAX = 16
+
+const EMPTY_RESULT: LookupResult = { items: [], nodes: [], copies: 0, hops: 0, paths: 0 }
+
 export class Mesh implements DhtSource {
   readonly #host: FeatureHost
   /** Opens our handle on the connection pool, which keeps links to chosen peers open. */
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
   readonly #connectedPeers = new Set<PeerId>()
-  readonly #neighbourIds = new NeighbourIds()
-  readonly #queries: MeshQueries
+  /** The machine identifies each neighbour by a number, which is never reused. */
+  readonly #neighbourIdByPeer = new Map<PeerId, number>()
+  readonly #peerByNeighbourId = new Map<number, PeerId>()
+  #lastNeighbourId = 0
   #starting = Promise.resolve()
   /** Undefined until `begin` has our node id. */
   #running: RunningMesh | undefined
+  readonly #lookupResolvers = new Map<number, (result: LookupResult) => void>()
+  #lastLookupId = 0
 
   constructor(host: FeatureHost, openHolder: (listener: HolderListener) => Promise<Holder>) {
     this.#host = host
     this.#openHolder = openHolder
-    this.#queries = new MeshQueries(host, (input) => this.#running?.runner.dispatch(input))
 
     host.peers.onChange(perPeer((peer, isConnected) => this.onPeerChange(peer, isConnected)))
     host.peers.onMessage((from, bytes) => this.onMessage(from.id, bytes))
@@ -161,7 +188,13 @@ export class Mesh implements DhtSource {
   #close(): void {
     this.#running?.runner.stop()
     this.#running?.discovery?.close()
-    this.#queries.close()
+
+    // The running lookups end as if they had found and stored nothing.
+    for (const resolve of this.#lookupResolvers.values()) {
+      resolve(EMPTY_RESULT)
+    }
+
+    this.#lookupResolvers.clear()
   }
 
   // ---- neighbours -------------------------------------------------------------------------------
@@ -169,7 +202,7 @@ export class Mesh implements DhtSource {
   onPeerChange(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connectedPeers.add(peer)
-      if (this.#neighbourIds.findId(peer) === undefined) {
+      if (!this.#neighbourIdByPeer.has(peer)) {
         this.#sendHello(peer, { wantsAnswer: true })
       }
     } else {
@@ -184,21 +217,24 @@ export class Mesh implements DhtSource {
       return
     }
 
-    const neighbourId = this.#neighbourIds.findId(peer)
+    const neighbourId = this.#neighbourIdByPeer.get(peer)
     if (neighbourId === undefined) {
       return this.#host.report.dropped('unknown-peer')
     }
 
-    this.#running?.runner.dispatch({ kind: 'message', neighbour: neighbourId, bytes })
+    this.#dispatch({ kind: 'message', neighbour: neighbourId, bytes })
   }
 
   #removeNeighbour(peer: PeerId): void {
-    const neighbourId = this.#neighbourIds.remove(peer)
+    const neighbourId = this.#neighbourIdByPeer.get(peer)
     if (neighbourId === undefined) {
       return
     }
 
-    this.#running?.runner.dispatch({ kind: 'unlinked', neighbour: neighbourId })
+    this.#neighbourIdByPeer.delete(peer)
+    this.#peerByNeighbourId.delete(neighbourId)
+
+    this.#dispatch({ kind: 'unlinked', neighbour: neighbourId })
     this.#running?.discovery?.onNeighbourRemoved(peer)
   }
 
@@ -252,8 +288,11 @@ export class Mesh implements DhtSource {
     // A second hello means that the peer restarted, or has a new node id.
     this.#removeNeighbour(peer)
 
-    const neighbourId = this.#neighbourIds.add(peer)
-    this.#running.runner.dispatch({
+    const neighbourId = ++this.#lastNeighbourId
+    this.#neighbourIdByPeer.set(peer, neighbourId)
+    this.#peerByNeighbourId.set(neighbourId, peer)
+
+    this.#dispatch({
       kind: 'linked',
       neighbour: neighbourId,
       node: peerNodeId,
@@ -266,19 +305,160 @@ export class Mesh implements DhtSource {
 
   /** Resolves to undefined, meaning no answer, if the node has no neighbours or is too busy. */
   async query(request: SourceRequest, options: QueryOptions): Promise<DhtAnswer | undefined> {
-    if (this.status.neighbours === 0 || this.#queries.isAtLimit) {
+    if (this.status.neighbours === 0 || this.#lookupResolvers.size >= MESH_LOOKUPS_MAX) {
       return undefined
     }
 
-    return this.#queries.run(request, options)
+    switch (request.kind) {
+      case 'get': {
+        const result = await this.#find('value', request.key, options)
+        return toRecordAnswer(result)
+      }
+
+      case 'providers': {
+        const result = await this.#find('providers', request.key, options)
+        return toProvidersAnswer(result, request.limit)
+      }
+
+      case 'put':
+        return this.#put(request.key, request.record, options.signal)
+
+      case 'provide':
+        return this.#provide(request.list, options.signal)
+    }
+  }
+
+  #onLookupDone(lookup: number, result: LookupResult): void {
+    const resolve = this.#lookupResolvers.get(lookup)
+    this.#lookupResolvers.delete(lookup)
+    resolve?.(result)
+  }
+
+  #find(
+    wanted: LookupTarget,
+    key: Uint8Array,
+    { signal, isThorough = false }: QueryOptions,
+  ): Promise<LookupResult> {
+    return this.#lookUp(
+      (lookup) => ({ kind: 'find', lookup, wanted, key, thorough: isThorough }),
+      signal,
+    )
+  }
+
+  /** Starts a lookup in the machine and awaits its result. Cancels it if the signal is aborted. */
+  async #lookUp(
+    createInput: (lookup: number) => MeshInput,
+    signal: AbortSignal,
+  ): Promise<LookupResult> {
+    signal.throwIfAborted()
+
+    const lookup = ++this.#lastLookupId
+    const { promise, resolve } = Promise.withResolvers<LookupResult>()
+    this.#lookupResolvers.set(lookup, resolve)
+
+    try {
+      // The machine throws if too many lookups are running, so this belongs inside the `try`.
+      this.#dispatch(createInput(lookup))
+      return await orAborted(promise, signal)
+    } finally {
+      const isUnfinished = this.#lookupResolvers.delete(lookup)
+      if (isUnfinished) {
+        this.#dispatch({ kind: 'cancel', lookup })
+      }
+    }
+  }
+
+  /**
+   * Stores the record at other nodes now, and republishes it until it expires or the client closes.
+   */
+  async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
+    const dateMs = this.#host.edge.clock.dateMs()
+    const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
+    if (isDhtRefusal(record)) {
+      return refusal(record)
+    }
+
+    const item = recordToItem(record, dateMs)
+    const isStored = await this.#storeAndRepublish('record', key, item, signal)
+    if (!isStored) {
+      return refusal('busy')
+    }
+
+    return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
+  }
+
+  /**
+   * Publishes a provider list. Each key is sent with the whole signed head, so long lists are
+   * refused here and stored only at the edge.
+   */
+  async #provide(encodedList: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
+    const dateMs = this.#host.edge.clock.dateMs()
+    const list = await verifyProviderList(this.#host.suite, encodedList, dateMs)
+    if (isDhtRefusal(list)) {
+      return refusal(list)
+    }
+
+    if (list.keys.length > MESH_PROVIDED_MAX) {
+      return refusal('too-large')
+    }
+
+    const stored = await Promise.all(
+      list.keys.map((provided) =>
+        this.#storeAndRepublish(
+          'provided',
+          provided.key,
+          providedKeyToItem(list.head, provided),
+          signal,
+        ),
+      ),
+    )
+
+    if (stored.includes(false)) {
+      return refusal('busy')
+    }
+
+    return { kind: 'stored', expiresAtMs: recordExpiryMs(list.head), isNew: true }
+  }
+
+  /**
+   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no
+   * node stored it. If this client's node already republishes the maximum number of items, this
+   * item is stored once and never republished.
+   */
+  async #storeAndRepublish(
+    itemKind: ItemKind,
+    key: Uint8Array,
+    item: VerifiedItem,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { copies } = await this.#lookUp(
+      (lookup) => ({ kind: 'put', lookup, itemKind, key, item }),
+      signal,
+    )
+    if (copies === 0) {
+      return false
+    }
+
+    try {
+      this.#dispatch({ kind: 'publish', itemKind, key, item })
+    } catch (error) {
+      // The machine throws if it already republishes as many items as it can.
+      this.#host.report.failure('republishing in the mesh')(error)
+    }
+
+    return true
   }
 
   // ---- effects of the machine -------------------------------------------------------------------
 
+  #dispatch(input: MeshInput): void {
+    this.#running?.runner.dispatch(input)
+  }
+
   #perform(effect: MeshEffect): void {
     switch (effect.kind) {
       case 'send': {
-        const peer = this.#neighbourIds.findPeer(effect.neighbour)
+        const peer = this.#peerByNeighbourId.get(effect.neighbour)
         if (peer !== undefined) {
           this.#send(peer, effect.bytes)
         }
@@ -290,7 +470,7 @@ export class Mesh implements DhtSource {
         return
 
       case 'done':
-        return this.#queries.onLookupDone(effect.lookup, effect.result)
+        return this.#onLookupDone(effect.lookup, effect.result)
 
       case 'drop':
         return this.#host.report.dropped(effect.reason)
@@ -299,7 +479,7 @@ export class Mesh implements DhtSource {
         return this.#running?.discovery?.fillBuckets(effect.buckets)
 
       case 'releaseLink': {
-        const peer = this.#neighbourIds.findPeer(effect.neighbour)
+        const peer = this.#peerByNeighbourId.get(effect.neighbour)
         if (peer !== undefined) {
           this.#running?.discovery?.release(peer)
         }
@@ -319,40 +499,6 @@ export class Mesh implements DhtSource {
     const verifying = verifyItem(this.#host.suite, itemKind, key, bytes, dateMs)
     const item = await verifying.catch(this.#host.report.failure('verifying a record'))
 
-    this.#running?.runner.dispatch({ kind: 'verified', task, item })
-  }
-}
-
-/** The machine identifies each neighbour by a number, which is never reused. */
-class NeighbourIds {
-  readonly #idByPeer = new Map<PeerId, number>()
-  readonly #peerById = new Map<number, PeerId>()
-  #lastId = 0
-
-  findId(peer: PeerId): number | undefined {
-    return this.#idByPeer.get(peer)
-  }
-
-  findPeer(id: number): PeerId | undefined {
-    return this.#peerById.get(id)
-  }
-
-  /** Gives the peer a new id, and returns it. */
-  add(peer: PeerId): number {
-    const id = ++this.#lastId
-    this.#idByPeer.set(peer, id)
-    this.#peerById.set(id, peer)
-    return id
-  }
-
-  /** Returns the id that the peer had, or undefined if it was not a neighbour. */
-  remove(peer: PeerId): number | undefined {
-    const id = this.#idByPeer.get(peer)
-    if (id !== undefined) {
-      this.#idByPeer.delete(peer)
-      this.#peerById.delete(id)
-    }
-
-    return id
+    this.#dispatch({ kind: 'verified', task, item })
   }
 }

@@ -1,8 +1,5 @@
-// Generates this client's *node id*, which is its position in the mesh (the peer-to-peer half of
-// the DHT), and defines the messages that carry it. A node id requires a proof of work. The proof
-// is valid for a week and is stored, so that it does not have to be recomputed on every page load.
-//
-// An "era" is the number of the week, and a "claim" is an era together with its proof of work.
+// Generates this client's node id, and defines the messages that carry it. Its proof of work is
+// valid for a week and is stored, so that it does not have to be recomputed on every page load.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
@@ -32,7 +29,7 @@ export interface LocalNode {
   readonly claim: NodeClaim
 }
 
-export interface NodeOwner {
+interface NodeOwner {
   readonly hash: Hash
   /** The PeerId. */
   readonly peer: Uint8Array
@@ -72,8 +69,5 @@ export async function loadLocalNode(
 /** The first message between two peers. It contains the proof of work for the sender's node id. */
 export const HELLO = t.prefixed(MESH_HELLO, t.record({ wantsAnswer: t.flag, claim: CLAIM }))
 
-/**
- * The metadata that a node publishes in a room at the edge, where nodes discover each other. A
- * *marker* is a node that stays in a room after it has split, so that newcomers notice the split.
- */
+/** The metadata that a node publishes in the rooms where nodes discover each other. */
 export const MEMBER_METADATA = t.record({ isMarker: t.flag, claim: CLAIM })

@@ -1,12 +1,6 @@
-// Finds other nodes of the DHT's peer-to-peer mesh, on behalf of mesh.ts. Nodes meet in hidden
-// rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to join, and which
-// of their members to stay connected to. This file carries that out.
-//
-// Each room is identified by the prefix that the node ids of its members share. A crowded room
-// splits in two, and a few members stay behind as *markers* to tell new arrivals so.
-//
-// The client's connection pool opens a link, and keeps it open, while we *hold* it through our
-// `Holder`. A connected peer becomes a *neighbour* once it has sent its `hello`.
+// Finds other nodes of the mesh on behalf of mesh.ts. The discovery machine
+// (protocol/dht/mesh/discovery) decides which hidden rooms to join, and which of their members to
+// stay connected to. This file carries that out, and holds the links in the connection pool.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,17 +1,21 @@
 // Starts an always-on peer, which is a Node client with a persistent identity, and limits on its
-// bandwidth and disk use. Each duty in its options, such as staying in a room or keeping a
-// document, becomes a *task* (network-tasks.ts and storage-tasks.ts), which tasks.ts supervises and
-// restarts. The peer's *admins* can add and remove documents and content while it runs.
+// bandwidth and disk use. Each duty in its options, such as staying in a room or keeping a document
+// (storage-tasks.ts), becomes a task, which tasks.ts supervises and restarts. The peer's admins can
+// add and remove documents and content while it runs.
 
+import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
-import { getFeatureHost, type ReadyWaypost } from '../../core/index.ts'
+import { checkChoice, getFeatureHost, meet, type ReadyWaypost } from '../../core/index.ts'
+import { requireDht } from '../../dht/index.ts'
+import { openPrivateRoutes } from '../../private/index.ts'
+import { openTopic } from '../../topics/index.ts'
 import { createClient } from '../index.ts'
 import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
-import { downloadRoomTask, hopTask, roomTask, topicTask } from './network-tasks.ts'
-import { checkPeerOptions, withoutPeerOptions } from './peer-options.ts'
-import { StorageTasks } from './storage-tasks.ts'
+import { parseKeepRequest, StorageTasks } from './storage-tasks.ts'
 import { type Task, Tasks } from './tasks.ts'
 
 /**
@@ -117,4 +121,151 @@ function answerAdmins(waypost: ReadyWaypost, storage: StorageTasks, options: Pee
       return `refused: ${message}`
     }
   })
+}
+
+// ---- the tasks with which the peer takes part in the network ------------------------------------
+
+interface PasswordOption {
+  readonly password?: string
+}
+
+function roomTask(waypost: ReadyWaypost, name: string, joinOptions: PasswordOption): Task {
+  const start = async () => {
+    const room = await waypost.room(name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS }).ready
+    return { check: () => checkState(room), stop: room.close }
+  }
+
+  return { kind: 'room', name, start }
+}
+
+function topicTask(waypost: ReadyWaypost, name: string, joinOptions: PasswordOption): Task {
+  const start = async () => {
+    const topic = await openTopic(waypost, name, { ...joinOptions, timeoutMs: DEFAULT_TIMEOUT_MS })
+      .ready
+    topic.on('message', () => {}) // Without a listener, messages would be buffered.
+    return { check: () => checkState(topic), stop: () => topic.close() }
+  }
+
+  return { kind: 'topic', name, start }
+}
+
+/** Serves as a hop, which forwards other peers' traffic along private (onion) routes. */
+function hopTask(
+  waypost: ReadyWaypost,
+  hop: NonNullable<PeerOptions['hop']>,
+  log: ((line: string) => void) | undefined,
+): Task {
+  const start = async () => {
+    const routes = await openPrivateRoutes(waypost, { hop })
+    let lastLine = ''
+
+    // Private routes recover by themselves, so this check only logs their state.
+    const check = () => {
+      const { layer } = routes.status()
+      const line =
+        layer === undefined
+          ? 'hop: waiting for a slot in the directory'
+          : `hop: in the ${layer} layer`
+      if (line !== lastLine) {
+        log?.(line)
+      }
+
+      lastLine = line
+      return 'running' as const
+    }
+
+    return { check, stop: routes.close }
+  }
+
+  // A task's title is its kind followed by its name: "hop of private routes".
+  return { kind: 'hop', name: 'of private routes', start }
+}
+
+/**
+ * Stays in a room where other peers can download our content, and publishes its name in the DHT.
+ * We enter it with `meet` instead of `room`, so those peers cannot reach our channels through it.
+ */
+function downloadRoomTask(waypost: ReadyWaypost): Task {
+  const name = `downloads ${waypost.id.slice(-16)}`
+  const start = async () => {
+    const room = meet(getFeatureHost(waypost, 'peer'), name)
+    await room.wait()
+    await requireDht(waypost).announce({ rooms: [name], mailbox: true })
+
+    return { check: () => checkState(room), stop: async () => room.leave() }
+  }
+
+  return { kind: 'room', name, start }
+}
+
+/** A task in a room or topic is over when that has closed. */
+function checkState({ state }: { readonly state: string }): 'running' | 'over' {
+  return state === 'closed' ? 'over' : 'running'
+}
+
+// ---- options ------------------------------------------------------------------------------------
+
+/** `createClient` refuses unknown options, so we take out the peer's duties and limits. */
+function withoutPeerOptions(options: PeerOptions) {
+  const { rooms, topics, documents, content, hop, relay, ...withoutDuties } = options
+  const { uploadKbps, downloadKbps, diskMb, password, admins, log, ...forClient } = withoutDuties
+
+  return forClient
+}
+
+function checkPeerOptions(options: PeerOptions): void {
+  for (const name of ['rooms', 'topics', 'documents', 'content', 'admins'] as const) {
+    if (!Array.isArray(options[name] ?? [])) {
+      throw new TypeError(`startPeer: ${name} must be a list`)
+    }
+  }
+
+  const { rooms = [], topics = [], documents = [], content = [], admins = [] } = options
+  for (const name of [...rooms, ...topics]) {
+    if (typeof name !== 'string' || !isRoomName(name) || isReservedName(name)) {
+      throw new RangeError(`startPeer: ${JSON.stringify(name)} is not a valid room or topic name`)
+    }
+  }
+
+  // `hop` is either a switch or the name of a layer.
+  const hop = options.hop ?? false
+  if (typeof hop !== 'boolean') {
+    checkChoice('startPeer: the layer of a hop', options.hop, LAYERS)
+  }
+
+  for (const id of admins) {
+    if (!isPeerId(id)) {
+      throw new RangeError(
+        `startPeer: the admin ${JSON.stringify(id)} is not a peer id; use waypost.id`,
+      )
+    }
+  }
+
+  for (const document of documents) {
+    checkKeepRequest({ document })
+  }
+
+  for (const cid of content) {
+    checkKeepRequest({ content: cid })
+  }
+
+  for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {
+    const value = options[name]
+    if (value === undefined || value === null) {
+      continue
+    }
+
+    if (!Number.isFinite(value) || value <= 0) {
+      throw new RangeError(`startPeer: ${name} must be a number above 0`)
+    }
+  }
+}
+
+/** Throws a TypeError if a document's URL or a CID is invalid. */
+function checkKeepRequest(request: KeepRequest): void {
+  try {
+    parseKeepRequest(request)
+  } catch (cause) {
+    throw new TypeError(`startPeer: ${(cause as Error).message}`, { cause })
+  }
 }

@@ -3,6 +3,7 @@
 // The peer's admins can add such tasks while it runs. Their requests are stored on disk, so that
 // they survive a restart.
 
+import { CID } from 'multiformats/cid'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -10,10 +11,9 @@ import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
 import { leaseClockMs } from '../../core/internals.ts'
 import { extendDht, requireDht } from '../../dht/index.ts'
-import { openPrivateDocument } from '../../documents/index.ts'
+import { openPrivateDocument, type SharedDocument } from '../../documents/index.ts'
+import { encodeStateAsUpdate } from '../../documents/internals.ts'
 import type { KeepRequest } from './api.ts'
-import { parseKeepRequest } from './keep-request.ts'
-import { KeptDocument } from './kept-document.ts'
 import { MB } from './limits.ts'
 import { type RunningTask, type Task, type Tasks, taskTitle } from './tasks.ts'
 
@@ -173,4 +173,105 @@ export class StorageTasks {
       stop: () => dht.forget(cid),
     }
   }
+}
+
+interface KeptDocumentOptions {
+  /** Returns true if the peer has room for a document of this size. */
+  fits(bytes: number): boolean
+  onMeasured(bytes: number): void
+  /**
+   * Closing fails if changes could not be saved, for example on a full disk. That is only worth a
+   * report, because this peer makes no edits of its own, and the members still have theirs.
+   */
+  onCloseFailed(error: unknown): void
+}
+
+/** The task is over once the document is deleted, has removed this peer, or no longer fits. */
+class KeptDocument implements RunningTask {
+  readonly #document: SharedDocument
+  readonly #options: KeptDocumentOptions
+  /** Measuring means encoding the whole document, so we keep the result until the next change. */
+  #measuredBytes: number | undefined
+  #isOver = false
+
+  constructor(document: SharedDocument, options: KeptDocumentOptions) {
+    this.#document = document
+    this.#options = options
+
+    document.doc.on('update', () => {
+      this.#measuredBytes = undefined
+    })
+  }
+
+  bytes(): number {
+    if (this.#measuredBytes === undefined) {
+      this.#measuredBytes = encodeStateAsUpdate(this.#document.doc).length
+      this.#options.onMeasured(this.#measuredBytes)
+    }
+
+    return this.#measuredBytes
+  }
+
+  /** Also closes the document, because a task that is over is restarted without being stopped. */
+  check(): 'running' | 'over' {
+    if (!this.#isOver && !this.#canBeKept()) {
+      this.#isOver = true
+      void this.stop()
+    }
+
+    return this.#isOver ? 'over' : 'running'
+  }
+
+  async stop(): Promise<void> {
+    await this.#document.close().catch(this.#options.onCloseFailed)
+  }
+
+  #canBeKept(): boolean {
+    const code = this.#document.error?.code
+    const hasLostAccess = code === 'removed' || code === 'deleted'
+    return !hasLostAccess && this.#options.fits(this.bytes())
+  }
+}
+
+// ---- requests, from the peer's options, from one of its admins, or from its disk ----------------
+
+const DOCUMENT_ID_BYTES = 32
+/**
+ * Matches the end of a document's URL, which is in base64url. An invite has 86 to 598 characters:
+ * the document's id and a secret of 32 bytes each, and a name of up to 384 bytes. The id alone has
+ * 43 characters, and is enough to name a document, for example to stop keeping it.
+ */
+const INVITE_FRAGMENT = /#waypost=([\w-]{86,598}|[\w-]{43})$/
+
+type KeptItem =
+  /** The name is logged, so it has only the document's id and not the invite's secret. */
+  | { readonly kind: 'document'; readonly name: string; readonly invite: string }
+  /** The name is the content's CID. */
+  | { readonly kind: 'content'; readonly name: string }
+
+/** Parses a request. Throws a TypeError if it names neither a document nor content. */
+export function parseKeepRequest(request: KeepRequest): KeptItem {
+  // The request may be a message from a peer, so its type cannot be trusted.
+  const { document, content } = (request ?? {}) as Record<string, unknown>
+  if (typeof document === 'string') {
+    return parseInvite(document)
+  }
+
+  try {
+    return { kind: 'content', name: CID.parse(content as string).toString() }
+  } catch (cause) {
+    throw new TypeError('expected the invite URL of a document, or a CID from dht.put()', { cause })
+  }
+}
+
+function parseInvite(url: string): KeptItem {
+  const [fragment, encoded] = INVITE_FRAGMENT.exec(url.trim()) ?? []
+  if (fragment === undefined || encoded === undefined) {
+    throw new TypeError(
+      "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
+    )
+  }
+
+  const documentId = Buffer.from(encoded, 'base64url').toString('base64url', 0, DOCUMENT_ID_BYTES)
+  return { kind: 'document', name: `#waypost=${documentId}`, invite: fragment }
 }

@@ -47,7 +47,7 @@ interface SupervisedTask {
 }
 
 export class Tasks {
-  /** The tasks by their *title*, which consists of their kind and name. */
+  /** The tasks by their title, which consists of their kind and name. */
   readonly #entries = new Map<string, SupervisedTask>()
   /**
    * The titles for which a call to `start` is pending. A new task with such a title waits until the

@@ -1,11 +1,11 @@
-// When this client forwards between other peers, their encrypted packets (*records*) wait in this
-// queue. It divides both our bandwidth and our memory equally among the senders.
+// When this client forwards between other peers, their records wait in this queue. It divides both
+// our bandwidth and our memory equally among the senders.
 //
-// This is self-clocked fair queueing. A record's *cost* is its size plus a fixed overhead, and each
-// sender has a *position*. We serve the sender for which position plus the cost of its next record
-// is lowest. Its position then becomes that sum, or the highest position so far if that is greater.
-// A new sender also starts at the highest position. Thus nobody saves up credit by being idle, or
-// by waiting for a slow receiver.
+// This is self-clocked fair queueing. A record's cost is its size plus a fixed overhead, and each
+// sender has a position. We serve the sender for which position plus the cost of its next record is
+// lowest. Its position then becomes that sum, or the highest position so far if that is greater. A
+// new sender also starts at the highest position. Thus nobody saves up credit by being idle, or by
+// waiting for a slow receiver.
 //
 // When a receiver's buffer is full, the sender with the longest backlog loses its newest records.
 // An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the

@@ -6,19 +6,21 @@
 //                 the queue is full. A refused message counts towards no limit.
 //   fragment      is a piece of a reliable message. It waits for the receiver's download limit,
 //                 and for `sendsPerSecond`.
-//   stream        waits for the receiver's download limit. While there is *live* traffic, such as a
+//   stream        waits for the receiver's download limit. While there is live traffic, such as a
 //                 call, a bulk stream also waits for the pacer (pacer.ts). The pacer finds a rate
-//                 that causes no delay, by timing tiny messages called *probes*.
+//                 that causes no delay, by timing probes.
 //
-// The machine also tells peers our own download limit (download-limits.ts).
+// Only a sender can control its rate, so the machine also tells each peer its part of our download
+// limit. That rate holds until it is replaced, so that it also covers a burst after a long silence.
+// The same `limit` message says whether we have live traffic, to which the peer's bulk streams
+// should give way.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Share } from '../../core/base/traffic.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { DownloadLimits } from './download-limits.ts'
-import { ForwardingLimits } from './forwarding-limits.ts'
+import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
+import { Bucket } from './bucket.ts'
 import { PeerState, UNLIMITED } from './peer-state.ts'
-import { chooseSendPolicy } from './send-policy.ts'
 import { SendQueue } from './send-queue.ts'
 import type {
   BandwidthConfig,
@@ -39,24 +41,71 @@ export const WAITING_MESSAGES_MAX = 10_000
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
 
+/** A link counts as high-latency above this round-trip time. */
+const FAR_ROUND_TRIP_MS = 200
+/** How long messages are collected on a slow link, and on one with a high latency. */
+const SLOW_BATCH_MS = 100
+const FAR_BATCH_MS = 20
+/** The rate at which a link was congested counts as its capacity for this long. */
+const CONGESTION_MEMORY_MS = 60_000
+
+/**
+ * A sender yields to a receiver's live traffic only for `LIVE_MS` after the receiver's last `limit`
+ * message. While data arrives, the receiver therefore repeats that message at this interval.
+ */
+const REPEAT_INTERVAL_MS = LIVE_MS / 3
+/**
+ * A sender's rate is measured over this time, and it counts as busy for this long afterwards. It
+ * covers the time until the limits are next divided.
+ */
+const ACTIVITY_WINDOW_MS = REPEAT_INTERVAL_MS
+/**
+ * The download limit is divided only among peers that stream, or whose messages use more than this
+ * fraction of it. Otherwise each line of a chat would halve the speed of a file.
+ */
+const BUSY_SENDER_FRACTION = 0.02
+
+interface Sender {
+  /** When the peer last used enough of our download to get a part of the limit. */
+  busyAtMs: number
+  /** The bytes of the messages that the peer has sent us recently. */
+  received: { readonly sinceMs: number; bytes: number }
+  /** The rate that we last asked this peer to observe. */
+  sentLimit: { readonly kbps: number; readonly atMs: number } | undefined
+}
+
+/**
+ * How often the per-peer forwarding limit is adjusted. The limit shrinks while the total forwarding
+ * rate is high, and grows back while it is low.
+ */
+const ADAPT_INTERVAL_MS = 5_000
+const BUSY_UTILISATION = 0.8
+const BUSY_FACTOR = 0.8
+const QUIET_UTILISATION = 0.5
+const QUIET_FACTOR = 1.2
+/** The per-peer forwarding limit never shrinks below this fraction of its setting. */
+const FORWARD_FACTOR_MIN = 0.05
+
 export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
   readonly #queue: SendQueue
   readonly #peers = new Map<string, PeerState>()
-  readonly #forwarding: ForwardingLimits
-  readonly #download: DownloadLimits
   #nowMs = 0
   #effects: BandwidthEffect[] = []
+  readonly #senders = new Map<string, Sender>()
+  /** True once we have asked any peer to keep to a finite rate. */
+  #hasLimitedAnyPeer = false
+
+  readonly #forwardingTotal = new Bucket()
+  /** The fraction of `peerForwardKbps` that currently applies. */
+  #peerForwardFactor = 1
+  /** The bytes forwarded since `#adaptedAtMs`. */
+  #forwardedBytes = 0
+  #adaptedAtMs: number | undefined
 
   constructor(config: BandwidthConfig) {
     this.#config = config
     this.#queue = new SendQueue(config.settings)
-    this.#forwarding = new ForwardingLimits(config.settings)
-    this.#download = new DownloadLimits({
-      settings: config.settings,
-      isLive: () => this.#wantsBulkToYield,
-      send: (peer, limit) => this.#effects.push({ kind: 'sendLimit', peer, ...limit }),
-    })
   }
 
   get wakeAtMs(): number | undefined {
@@ -72,8 +121,13 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   // ---- queries, with which the host bypasses the machine if no limit applies --------------------
 
+  /**
+   * True if we have a download limit, or have ever sent one. A peer that was unreachable when the
+   * limit was lifted may still observe it, so we must keep telling senders the current value.
+   */
   get isDownloadLimited(): boolean {
-    return this.#download.hasLimitToAnnounce
+    const { downloadKbps: totalKbps, peerDownloadKbps: perPeerKbps } = this.#config.settings
+    return this.#hasLimitedAnyPeer || Number.isFinite(totalKbps) || Number.isFinite(perPeerKbps)
   }
 
   isMessageLimited(peer: string, { startsAppMessage }: { startsAppMessage: boolean }): boolean {
@@ -87,11 +141,6 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   // ---- queries about one link -------------------------------------------------------------------
 
-  /** Returns true if the forwarding limits have room for these bytes. It does not reserve them. */
-  mayForward(peer: string, bytes: number, nowMs: number): boolean {
-    return this.#forwarding.hasRoom(this.#getOrAddPeer(peer).forwardingBucket, bytes, nowMs)
-  }
-
   /**
    * The most recently measured throughput of our streams to the peer. It is undefined until the
    * streams have transferred data for one second.
@@ -100,11 +149,22 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return this.#peers.get(peer)?.measuredKbps
   }
 
-  /** Returns whether the link is slow, and for how long its messages are batched. */
+  /**
+   * On a link that is slow or has a high latency, messages are collected for a moment and then sent
+   * together, which saves packets.
+   */
   policy(peer: string, nowMs: number): SendPolicy {
-    const roundTripMs = this.#config.getRoundTripMs(peer)
+    const { uploadKbps, peerUploadKbps } = this.#config.settings
     const lastCongestion = this.#peers.get(peer)?.pacer?.lastCongestion
-    return chooseSendPolicy({ roundTripMs, lastCongestion }, this.#config.settings, nowMs)
+    const wasRecentlyCongested =
+      lastCongestion !== undefined && nowMs < lastCongestion.atMs + CONGESTION_MEMORY_MS
+    const capacityKbps = wasRecentlyCongested ? lastCongestion.kbps : UNLIMITED
+    if (Math.min(uploadKbps, peerUploadKbps, capacityKbps) < SLOW_KBPS) {
+      return { batchMs: SLOW_BATCH_MS, isSlow: true }
+    }
+
+    const isFar = (this.#config.getRoundTripMs(peer) ?? 0) > FAR_ROUND_TRIP_MS
+    return { batchMs: isFar ? FAR_BATCH_MS : 0, isSlow: false }
   }
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -137,13 +197,13 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
         return this.#getOrAddPeer(input.peer).recordAcknowledged(input.bytes, this.#nowMs)
 
       case 'streamDataReceived':
-        return this.#download.recordStreamData(input.peer, this.#nowMs)
+        return this.#recordStreamData(input.peer)
 
       case 'messageReceived':
-        return this.#download.recordMessage(input.peer, input.bytes, this.#nowMs)
+        return this.#recordMessage(input.peer, input.bytes)
 
       case 'announceLimit':
-        return this.#download.sendLimitIfChanged(input.peer, this.#nowMs)
+        return this.#sendLimitIfChanged(input.peer)
 
       case 'probeSettled':
         return this.#peers.get(input.peer)?.pacer?.recordProbeAnswer(this.#nowMs)
@@ -156,7 +216,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
       case 'linkEnded':
         this.#peers.delete(input.peer)
-        return this.#download.forget(input.peer)
+        this.#senders.delete(input.peer)
+        return
     }
   }
 
@@ -203,7 +264,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return false
     }
 
-    return this.#forwarding.tryCharge(this.#getOrAddPeer(peer).forwardingBucket, bytes, this.#nowMs)
+    return this.#tryChargeForwarding(peer, bytes, this.#nowMs)
   }
 
   #queueFragment(request: FragmentRequest): void {
@@ -266,6 +327,133 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   get #wantsBulkToYield(): boolean {
     const { bulkYields } = this.#config.settings
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
+  }
+
+  // ---- our download limit -----------------------------------------------------------------------
+
+  #recordStreamData(peer: string): void {
+    this.#getOrAddSender(peer).busyAtMs = this.#nowMs
+    this.#sendLimitIfDue(peer)
+  }
+
+  /** Counts a message. A peer that sends enough of them gets a part of the download limit. */
+  #recordMessage(peer: string, bytes: number): void {
+    const sender = this.#getOrAddSender(peer)
+    if (this.#nowMs >= sender.received.sinceMs + ACTIVITY_WINDOW_MS) {
+      sender.received = { sinceMs: this.#nowMs, bytes: 0 }
+    }
+
+    sender.received.bytes += bytes
+
+    const kbps = (sender.received.bytes * 8) / ACTIVITY_WINDOW_MS
+    if (kbps > BUSY_SENDER_FRACTION * this.#config.settings.downloadKbps) {
+      sender.busyAtMs = this.#nowMs
+    }
+
+    this.#sendLimitIfDue(peer)
+  }
+
+  #sendLimitIfChanged(peer: string): void {
+    const kbps = this.#kbpsFor(peer)
+    if (kbps !== this.#getOrAddSender(peer).sentLimit?.kbps) {
+      this.#sendLimit(peer, kbps)
+    }
+  }
+
+  /** Repeats our limit to a peer that is sending to us, at most once per `REPEAT_INTERVAL_MS`. */
+  #sendLimitIfDue(peer: string): void {
+    const { sentLimit } = this.#getOrAddSender(peer)
+    if (sentLimit !== undefined && this.#nowMs < sentLimit.atMs + REPEAT_INTERVAL_MS) {
+      return
+    }
+
+    if (this.#wantsBulkToYield || this.isDownloadLimited) {
+      this.#sendLimit(peer, this.#kbpsFor(peer))
+    }
+  }
+
+  #sendLimit(peer: string, kbps: number): void {
+    this.#hasLimitedAnyPeer ||= Number.isFinite(kbps)
+    this.#getOrAddSender(peer).sentLimit = { kbps, atMs: this.#nowMs }
+    this.#effects.push({ kind: 'sendLimit', peer, isLive: this.#wantsBulkToYield, kbps })
+  }
+
+  /** Divides our download limit equally between this peer and the other busy senders. */
+  #kbpsFor(peer: string): number {
+    const { downloadKbps: totalKbps, peerDownloadKbps: perPeerKbps } = this.#config.settings
+    const otherSenders = [...this.#senders].filter(
+      ([other, { busyAtMs }]) => other !== peer && this.#nowMs < busyAtMs + ACTIVITY_WINDOW_MS,
+    )
+
+    return Math.min(perPeerKbps, totalKbps / (otherSenders.length + 1))
+  }
+
+  #getOrAddSender(peer: string): Sender {
+    const sender = this.#senders.get(peer) ?? {
+      busyAtMs: Number.NEGATIVE_INFINITY,
+      received: { sinceMs: Number.NEGATIVE_INFINITY, bytes: 0 },
+      sentLimit: undefined,
+    }
+    this.#senders.set(peer, sender)
+
+    return sender
+  }
+
+  // ---- what we forward for others, in total and to each receiver --------------------------------
+
+  /** Returns true if the forwarding limits have room for these bytes. It does not reserve them. */
+  mayForward(peer: string, bytes: number, nowMs: number): boolean {
+    const { forwardingBucket } = this.#getOrAddPeer(peer)
+    const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
+    this.#adaptForwarding(nowMs)
+
+    const peerKbps = peerForwardKbps * this.#peerForwardFactor
+    const isOverLimit =
+      this.#forwardingTotal.readyAtMs(bytes, forwardKbps, burstMs) > nowMs ||
+      forwardingBucket.readyAtMs(bytes, peerKbps, burstMs) > nowMs
+
+    return !isOverLimit
+  }
+
+  /** Counts the bytes towards both limits, or returns false if they do not fit. */
+  #tryChargeForwarding(peer: string, bytes: number, nowMs: number): boolean {
+    if (!this.mayForward(peer, bytes, nowMs)) {
+      return false
+    }
+
+    const { forwardKbps, peerForwardKbps } = this.#config.settings
+    this.#forwardingTotal.take(bytes, forwardKbps, nowMs)
+    this.#getOrAddPeer(peer).forwardingBucket.take(bytes, peerForwardKbps * this.#peerForwardFactor, nowMs)
+    this.#forwardedBytes += bytes
+
+    return true
+  }
+
+  /**
+   * The limit per receiver shrinks while the total is nearly used up, so that a few peers cannot
+   * take all of the bandwidth.
+   */
+  #adaptForwarding(nowMs: number): void {
+    this.#adaptedAtMs ??= nowMs
+
+    const elapsedMs = nowMs - this.#adaptedAtMs
+    if (elapsedMs < ADAPT_INTERVAL_MS) {
+      return
+    }
+
+    const utilisation = (this.#forwardedBytes * 8) / elapsedMs / this.#config.settings.forwardKbps
+    let step = 1
+    if (utilisation > BUSY_UTILISATION) {
+      step = BUSY_FACTOR
+    } else if (utilisation < QUIET_UTILISATION) {
+      step = QUIET_FACTOR
+    }
+
+    // There is no timer, so we take one step for each period that has passed since the last call.
+    const factor = this.#peerForwardFactor * step ** Math.floor(elapsedMs / ADAPT_INTERVAL_MS)
+    this.#peerForwardFactor = Math.min(1, Math.max(FORWARD_FACTOR_MIN, factor))
+    this.#forwardedBytes = 0
+    this.#adaptedAtMs = nowMs
   }
 
   // ---- helpers ----------------------------------------------------------------------------------

@@ -5,9 +5,8 @@
 //
 // The bandwidth machine (machine.ts) creates a pacer for each peer whose bulk streams must make way
 // for such traffic. The pacer has no timer. For each chunk, the machine calls `checkOverdueProbe`,
-// sends a *probe* if `tryStartProbe` says so, and calls `reserve`. A probe is a tiny message whose
-// acknowledgement measures the round trip. Only one is in flight at a time, and the machine reports
-// its answer with `recordProbeAnswer`.
+// sends a probe if `tryStartProbe` says so, and calls `reserve`. Only one probe is in flight at a
+// time, and the machine reports its answer with `recordProbeAnswer`.
 
 import { Bucket } from './bucket.ts'
 
@@ -76,7 +75,7 @@ interface Probe {
   readonly roundTripMs: number
 }
 
-export interface Congestion {
+interface Congestion {
   /** The rate at which the link was congested. */
   readonly kbps: number
   readonly atMs: number

@@ -1,8 +1,5 @@
 // The configuration, inputs and effects of the bandwidth machine, which decides when this client
 // may send how many bytes to each peer.
-//
-// *Live* traffic is that of a call, a game or a live stream. Bulk streams slow down for it. To find
-// out how much, the machine sends *probes*: tiny messages whose round trips reveal queueing delay.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { Share } from '../../core/base/traffic.ts'

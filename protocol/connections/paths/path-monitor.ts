@@ -6,14 +6,12 @@ import type { PathName } from '../../core/base/traffic.ts'
 import type { DirectWatch } from '../../core/link/direct-watch.ts'
 import type { Part, PartOf } from '../../core/link/frames.ts'
 import { type LinkObserver, TICKS_PER_MS, toTicks } from '../../core/link/machine.ts'
-import { Repeater } from '../error-correction.ts'
-import { PATHS, RETRANSMITTED_MS } from './loss-estimator.ts'
-import { PathChoice, type PathPrices } from './path-choice.ts'
+import { PathChoice, type PathPrices, PATHS, RETRANSMITTED_MS } from './path-choice.ts'
 
 /** Approximate number of pongs over which the loss is averaged. */
 const AVERAGED_PONGS = 32
 
-export interface PathMonitorOptions {
+interface PathMonitorOptions {
   readonly prices: PathPrices
   readonly repeatsDatagrams: () => boolean
 }
@@ -115,5 +113,55 @@ export class PathMonitor implements LinkObserver {
     this.#jitterMs += (Math.abs(riseMs) - this.#jitterMs) / 4
     this.#loss += (lost - this.#loss) / AVERAGED_PONGS
     this.#wasLate = isLate
+  }
+}
+
+// ---- forward error correction -------------------------------------------------------------------
+
+/** With two copies, a loss of 10% becomes one of 0.1%. */
+const COPIES = 2
+/** A larger datagram would need several packets together with its copies. */
+const REPEATED_BYTES_MAX = 300
+/** Datagrams that are sent closer together probably share a packet, and would be lost together. */
+const SPACING_MS = 4
+/** An older datagram is out of date. */
+const AGE_MAX_MS = 500
+/** A link remembers only its last 64 datagrams, and drops any copy of an earlier one. */
+const RECENT_MAX = 32
+
+interface RecentDatagram {
+  readonly part: PartOf<'datagram'>
+  readonly untilMs: number
+  /** When the original or its latest copy was sent. */
+  sentAtMs: number
+  copiesLeft: number
+}
+
+/**
+ * As in RFC 2198, copies of a datagram travel with later ones. The receiver needs nothing for this,
+ * since a link drops every datagram that it has had before. A relay needs no copies, because it
+ * runs over TCP. This is off by default, because WebRTC retransmits a lost datagram twice, and we
+ * have measured no gain on top of that (docs/measurements.md).
+ */
+class Repeater {
+  #recent: RecentDatagram[] = []
+
+  /** Call this for each new datagram. Returns the copies of earlier ones to send with it. */
+  copiesWith(part: PartOf<'datagram'>, nowMs: number): PartOf<'datagram'>[] {
+    this.#recent = this.#recent
+      .filter(({ copiesLeft, untilMs }) => copiesLeft > 0 && nowMs < untilMs)
+      .slice(-RECENT_MAX)
+
+    const due = this.#recent.filter(({ sentAtMs }) => nowMs >= sentAtMs + SPACING_MS)
+    for (const recent of due) {
+      recent.sentAtMs = nowMs
+      recent.copiesLeft--
+    }
+
+    if (part.data.length <= REPEATED_BYTES_MAX) {
+      this.#recent.push({ part, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, copiesLeft: COPIES })
+    }
+
+    return due.map((recent) => recent.part)
   }
 }

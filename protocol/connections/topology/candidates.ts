@@ -1,24 +1,20 @@
-// Picks the peers that could become our neighbours in a mesh where each peer links to only a few
-// others. The topology machine (machine.ts) then links to them.
+// Finds the peers that could become our neighbours in an overlay. The topology machine then links
+// to them.
 //
-// Candidates are the members of hidden rooms called *groups*. Nearby peers come from our home
-// group. Random ones preferably come from another group, which connects us to the rest of the mesh.
-//
-// Each candidate is for one *slot*: `near` for low latency, `random` for connectivity, or `super`
-// for a supernode, which serves the whole mesh. Among nearby peers we prefer a *hub*, a long-lived
-// peer that serves those around it.
+// Nearby peers come from our home group, and among them we prefer a hub. Random ones preferably
+// come from a temporary group, which connects us to the rest of the overlay, so we first join that
+// and wait for its roster. While the edge is unreachable, we ask our neighbours to introduce theirs
+// instead.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { pickOne } from '../../core/base/random.ts'
 import type { Backoff } from '../backoff.ts'
-import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
+import { ANSWER_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMemberMs } from './coordinates.ts'
-import type { Group } from './group.ts'
-import { filterWantedHubs } from './hubs.ts'
+import { Group } from './group.ts'
 import { type Candidate, computeScore, minBy, type Occupant } from './occupant.ts'
-import { isSuitable } from './slot-rules.ts'
-import type { Slots } from './slots.ts'
-import type { OverlayMember, Slot } from './types.ts'
+import { isSuitable, type Slots } from './slots.ts'
+import type { OverlayMember, Slot, TopologyEffect } from './types.ts'
 
 /** A candidate is clearly better than a neighbour if its score is higher by this fraction. */
 const REPLACEMENT_MARGIN = 0.2
@@ -36,28 +32,151 @@ export class Candidates {
   readonly #backoff: Backoff
   readonly #random: Random
 
-  constructor(slots: Slots, backoff: Backoff, random: Random) {
+  readonly #emit: (effect: TopologyEffect) => void
+  /** When we stop waiting for the temporary group's roster. Set from our request until we leave. */
+  #rosterDeadlineMs: number | undefined
+  /** Undefined until its roster has arrived. */
+  #temporaryGroup: Group | undefined
+  #hasJoinedThisRound = false
+  #isEdgeOffline = false
+  #mayRequestIntroductionsAtMs = 0
+  readonly #peersByIntroducer = new WeakMap<Occupant, readonly string[]>()
+
+  constructor(
+    slots: Slots,
+    backoff: Backoff,
+    random: Random,
+    emit: (effect: TopologyEffect) => void,
+  ) {
     this.#slots = slots
     this.#backoff = backoff
     this.#random = random
+    this.#emit = emit
   }
 
+  // ---- the search for a candidate ---------------------------------------------------------------
+
+  get isEdgeOffline(): boolean {
+    return this.#isEdgeOffline
+  }
+
+  setEdgeOffline(isOffline: boolean): void {
+    this.#isEdgeOffline = isOffline
+  }
+
+  setTemporaryRoster(members: readonly OverlayMember[]): void {
+    this.#temporaryGroup = Group.fromRoster(members)
+  }
+
+  /**
+   * Called before each round. We join the temporary group at most once per round, because each
+   * join costs a request to the edge.
+   */
+  allowNextJoin(): void {
+    this.#hasJoinedThisRound = false
+  }
+
+  /** True if we have asked to join the temporary group, and its roster may still arrive. */
+  awaitsRoster(nowMs: number): boolean {
+    const isMissing = !this.#isEdgeOffline && this.#temporaryGroup === undefined
+    return isMissing && this.#rosterDeadlineMs !== undefined && nowMs < this.#rosterDeadlineMs
+  }
+
+  wakeAtMs(nowMs: number): number | undefined {
+    return this.awaitsRoster(nowMs) ? this.#rosterDeadlineMs : undefined
+  }
+
+  /**
+   * Returns undefined if there is no candidate yet. It may then have asked for more, so call it
+   * again after the next input. `overlaySize` counts the peers of the whole mesh.
+   */
+  findOrRequest(vacancy: Vacancy, overlaySize: number, nowMs: number): Candidate | undefined {
+    if (this.#isEdgeOffline) {
+      return this.#searchIntroduced(vacancy.slot, overlaySize, nowMs)
+    }
+
+    if (this.#wantsNearbyPeer(vacancy.slot)) {
+      return this.#pickNearest(vacancy, nowMs)
+    }
+
+    this.#joinTemporaryGroupIfUseful(overlaySize, nowMs)
+    if (this.awaitsRoster(nowMs)) {
+      return undefined
+    }
+
+    return this.#pickRandom(vacancy, nowMs)
+  }
+
+  leaveTemporaryGroup(): void {
+    if (this.#rosterDeadlineMs !== undefined) {
+      this.#rosterDeadlineMs = undefined
+      this.#temporaryGroup = undefined
+      this.#emit({ kind: 'leaveTemporaryGroup' })
+    }
+  }
+
+  /** Our first link to a supernode goes to a nearby one, and further links to random ones. */
+  #wantsNearbyPeer(slot: Slot): boolean {
+    const isFirstSupernode = slot === 'super' && this.#slots.countOpenedByUs('super') === 0
+    return slot === 'near' || isFirstSupernode
+  }
+
+  /** Joins the temporary group, if it may have candidates that the home group lacks. */
+  #joinTemporaryGroupIfUseful(overlaySize: number, nowMs: number): void {
+    const { shape, home } = this.#slots
+    const isEveryoneInHomeGroup = shape === 'complete' || home.members.length >= overlaySize
+    const mayJoin = this.#rosterDeadlineMs === undefined && !this.#hasJoinedThisRound
+    if (isEveryoneInHomeGroup || !mayJoin) {
+      return
+    }
+
+    this.#rosterDeadlineMs = nowMs + ANSWER_WAIT_MS
+    this.#hasJoinedThisRound = true
+    this.#emit({ kind: 'joinTemporaryGroup' })
+  }
+
+  #searchIntroduced(slot: Slot, overlaySize: number, nowMs: number): Candidate | undefined {
+    // Introductions do not say who is a supernode, so they fill only the other slots.
+    if (slot === 'super') {
+      return undefined
+    }
+
+    const candidate = this.#pickIntroduced(nowMs)
+    if (candidate === undefined) {
+      this.#requestIntroductions(overlaySize, nowMs)
+    }
+
+    return candidate
+  }
+
+  #requestIntroductions(overlaySize: number, nowMs: number): void {
+    const { shape, occupants, neighbours } = this.#slots
+    const isLinkedToEveryone = shape === 'complete' && occupants.size >= overlaySize - 1
+    if (isLinkedToEveryone || nowMs < this.#mayRequestIntroductionsAtMs) {
+      return
+    }
+
+    this.#mayRequestIntroductionsAtMs = nowMs + ANSWER_WAIT_MS
+
+    for (const { member } of neighbours) {
+      this.#emit({ kind: 'send', peer: member.peer, message: { kind: 'requestPeers' } })
+    }
+  }
+
+  // ---- picking among the members of a group -----------------------------------------------------
+
   /** Picks the nearest hub if we want another one, and otherwise the nearest member. */
-  pickNearest(vacancy: Vacancy, nowMs: number): Candidate | undefined {
+  #pickNearest(vacancy: Vacancy, nowMs: number): Candidate | undefined {
     const available = this.#listAvailable(this.#slots.home, vacancy, nowMs)
     return this.#nearest(filterWantedHubs(this.#slots, available)) ?? this.#nearest(available)
   }
 
-  /** Picks a random member of the other group, or of the home group if that yields none. */
-  pickRandom(
-    vacancy: Vacancy,
-    otherGroup: Group | undefined,
-    nowMs: number,
-  ): Candidate | undefined {
+  /** Picks a random member of the temporary group, or of the home group if that yields none. */
+  #pickRandom(vacancy: Vacancy, nowMs: number): Candidate | undefined {
     const pickFrom = (group: Group | undefined) =>
       pickOne(group ? this.#listAvailable(group, vacancy, nowMs) : [], this.#random)
 
-    return pickFrom(otherGroup) ?? pickFrom(this.#slots.home)
+    return pickFrom(this.#temporaryGroup) ?? pickFrom(this.#slots.home)
   }
 
   /**
@@ -101,7 +220,7 @@ export class Candidates {
   }
 
   /** Returns true if the member is not linked to us yet, and we may try it now. */
-  isAvailable(member: OverlayMember, nowMs: number, replaced?: Occupant): boolean {
+  #isAvailable(member: OverlayMember, nowMs: number, replaced?: Occupant): boolean {
     const slots = this.#slots
     if (member.peer === slots.self.peer || slots.occupants.has(member.peer)) {
       return false
@@ -127,7 +246,7 @@ export class Candidates {
     for (const member of group.members) {
       const role = this.#slots.roleIn(group, member.peer)
       const isSupernode = role === 'super'
-      if (isSupernode === wantsSupernode && this.isAvailable(member, nowMs, replaced)) {
+      if (isSupernode === wantsSupernode && this.#isAvailable(member, nowMs, replaced)) {
         available.push({ member, role })
       }
     }
@@ -146,4 +265,104 @@ export class Candidates {
   #distanceMs(member: OverlayMember): number {
     return estimateMemberMs(this.#slots.self, member)
   }
+
+  // ---- peers that our neighbours have introduced ------------------------------------------------
+
+  recordIntroductions(introducer: Occupant, peers: readonly string[]): void {
+    this.#peersByIntroducer.set(introducer, peers)
+  }
+
+  /** Picks a peer, preferring those introduced by the neighbour with the highest score. */
+  #pickIntroduced(nowMs: number): Candidate | undefined {
+    // `neighbours` returns a new array, so we may sort it.
+    const bestFirst = this.#slots.neighbours.sort((a, b) => b.score(nowMs) - a.score(nowMs))
+
+    for (const introducer of bestFirst) {
+      const peers = this.#peersByIntroducer.get(introducer) ?? []
+      const members = peers.map((peer) => this.toMember(peer, introducer, nowMs))
+      const available = members.filter((member) => this.#isAvailable(member, nowMs))
+      const member = pickOne(available, this.#random)
+      if (member !== undefined) {
+        // We treat an introduced peer as an ordinary one (a leaf), and never as a hub or supernode.
+        return { member, role: 'leaf', introducer: introducer.member.peer }
+      }
+    }
+
+    return undefined
+  }
+
+  /** Returns the peer's entry in our member list, or makes one up if it has none. */
+  toMember(peer: string, introducer: Occupant, nowMs: number): OverlayMember {
+    const known = this.#slots.home.members.find((member) => member.peer === peer)
+    if (known !== undefined) {
+      return known
+    }
+
+    // We assume that the peer has its introducer's internet provider (`network`). The limit per
+    // provider then keeps one neighbour from filling all our slots with the peers that it names.
+    return {
+      peer,
+      network: introducer.member.network,
+      cell: 0, // An unknown location.
+      joinedAtMs: nowMs,
+      isForwarder: true, // Neighbours introduce only peers that forward messages.
+      isReachable: false, // It may be behind a strict NAT.
+      isServer: false,
+    }
+  }
+}
+
+// ---- which links should lead to hubs ------------------------------------------------------------
+
+/**
+ * Returns true for the links that hold clusters together: from a member to a hub of its own
+ * cluster, and from a hub to the hubs of nearby clusters.
+ */
+export function isClusterLink(
+  slots: Slots,
+  { from, to }: { readonly from: OverlayMember; readonly to: OverlayMember },
+  roundTripMs: number | undefined,
+): boolean {
+  const { interClusterMs, clusterDiameterMs } = slots.settings
+  const homeGroup = slots.home
+  const isHub = ({ peer }: OverlayMember) => slots.roleIn(homeGroup, peer) === 'hub'
+
+  const fromCluster = slots.clusterByPeer?.get(from.peer)
+  if (fromCluster === undefined || roundTripMs === undefined || !isHub(to)) {
+    return false
+  }
+
+  const isSameCluster = fromCluster === slots.clusterByPeer?.get(to.peer)
+  if (isHub(from)) {
+    return !isSameCluster && roundTripMs <= interClusterMs
+  }
+
+  // Clusters are formed from estimated round trips, so we allow a measured one to be twice the
+  // cluster's diameter. If it is longer still, the peer's coordinate was wrong or dishonest.
+  return isSameCluster && roundTripMs <= 2 * clusterDiameterMs
+}
+
+/**
+ * We want `hubLinks` of our links to lead to useful hubs. Returns the candidates that would count
+ * as such, or none if we already have enough.
+ */
+function filterWantedHubs(slots: Slots, candidates: readonly Candidate[]): Candidate[] {
+  const hubLinkCount = slots.count((occupant) => isUsefulHub(slots, occupant, occupant.roundTripMs))
+  if (hubLinkCount >= slots.settings.hubLinks) {
+    return []
+  }
+
+  const isFull = ({ member }: Candidate) => member.placement?.loadPercent === 100
+  return candidates.filter((candidate) => !isFull(candidate) && isUsefulHub(slots, candidate))
+}
+
+/** Without clusters, every hub is useful to us. */
+function isUsefulHub(slots: Slots, { member, role }: Candidate, measuredMs?: number): boolean {
+  const usesClusters = slots.clusterByPeer !== undefined
+  if (!usesClusters) {
+    return role === 'hub'
+  }
+
+  const roundTripMs = measuredMs ?? estimateMemberMs(slots.self, member)
+  return isClusterLink(slots, { from: slots.self, to: member }, roundTripMs)
 }

@@ -12,7 +12,7 @@ import type { OverlayMember } from './types.ts'
  * The distance that adds 1 ms to a round trip. Light in fibre would cover 100 km, but cables are
  * about 50% longer than a straight line.
  */
-export const KM_PER_MS = 67
+const KM_PER_MS = 67
 const EARTH_RADIUS_KM = 6_371
 const INITIAL_HEIGHT_MS = 5
 const HEIGHT_MS_MIN = 1

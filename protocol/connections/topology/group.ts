@@ -1,16 +1,15 @@
-// An *overlay* is a mesh of direct links, and a *group* is a hidden room in which its peers find
-// each other. Every member derives the same roles from the room's roster, without coordination.
+// Derives the roles and the clusters of a group from its roster. Every member computes the same
+// ones, so no peer has to coordinate this.
 //
-// A *supernode* serves the whole overlay, and a *hub* serves the peers near it. Both roles go to
-// the best-ranked of the reachable peers that forward messages for others. Everyone else is a leaf.
-//
-// Hubs are normally chosen from the whole group. With the setting `clusters`, the group is instead
-// divided into clusters of nearby peers, each with its own hubs.
+// Supernodes and hubs are the best-ranked of the reachable forwarders. Hubs are normally chosen
+// from the whole group. With the setting `clusters`, the group is instead divided into clusters by
+// its members' placements, and each cluster has its own hubs.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
-import { parseEndpointKey } from '../frames.ts'
+import { clusterByRoundTrip } from '../clustering.ts'
+import { parseEndpointKey, type Placement } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
-import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
+import { estimateMs } from './coordinates.ts'
 import type { OverlayMember, Role, Shape } from './types.ts'
 
 /** The best-ranked 10% of a group become supernodes, and the next 20% become hubs. */
@@ -122,4 +121,105 @@ export class Group {
       return new Map([...preferred, ...others].map(({ peer }, rank) => [peer, rank]))
     })
   }
+}
+
+// ---- clusters -----------------------------------------------------------------------------------
+
+/**
+ * Only the oldest members up to this number are clustered, because the work grows with the cube of
+ * their number. Honest groups are rarely larger.
+ */
+const CLUSTERED_MAX = 160
+
+type PlacedMember = OverlayMember & { readonly placement: Placement }
+
+export interface Cluster {
+  readonly members: readonly PlacedMember[]
+  /** The members that may be hubs, in the order in which they are promoted. */
+  readonly candidates: readonly PlacedMember[]
+  readonly hubs: readonly PlacedMember[]
+  /** The mean load of the hubs. */
+  readonly loadPercent: number
+}
+
+/**
+ * Returns each member's cluster, by peer. Members that are too far from the others to form a
+ * cluster of `clusterSizeMin` belong to none.
+ *
+ * `rankedPeers` lists the peers that are eligible as hubs, best first: the application's preferred
+ * peers, and then the rest from oldest to youngest.
+ */
+function findClusters(
+  roster: readonly OverlayMember[],
+  rankedPeers: readonly string[],
+  settings: ConnectionSettings,
+): ReadonlyMap<string, Cluster> {
+  // Sorting makes all members break ties in the same way, whatever the order of their rosters.
+  const placed = roster
+    .filter((member): member is PlacedMember => member.placement !== undefined)
+    .sort(byJoinTime)
+    .slice(0, CLUSTERED_MAX)
+  const distanceMs = (a: PlacedMember, b: PlacedMember) =>
+    estimateMs(a.placement.coordinate, b.placement.coordinate)
+
+  const clusterByPeer = new Map<string, Cluster>()
+  for (const members of clusterByRoundTrip(placed, distanceMs, settings.clusterDiameterMs)) {
+    if (members.length < settings.clusterSizeMin) {
+      continue
+    }
+
+    const cluster = buildCluster(members, rankedPeers, settings)
+    for (const { peer } of members) {
+      clusterByPeer.set(peer, cluster)
+    }
+  }
+
+  return clusterByPeer
+}
+
+function buildCluster(
+  members: readonly PlacedMember[],
+  rankedPeers: readonly string[],
+  { hubsMin, hubsMax }: ConnectionSettings,
+): Cluster {
+  const rankedMembers = rankedPeers
+    .map((peer) => members.find((member) => member.peer === peer))
+    .filter((member) => member !== undefined)
+
+  // Only the better half of the cluster may be hubs, so that a newcomer cannot appoint itself.
+  const halfSize = Math.floor(members.length / 2)
+  const candidatesMax = Math.max(hubsMin, Math.min(hubsMax, halfSize))
+  const candidates = rankedMembers.slice(0, candidatesMax)
+
+  // The first `hubsMin` candidates are always hubs. The others are hubs if their placement says so.
+  const hubs = candidates.filter(({ placement }, rank) => rank < hubsMin || placement.isHub)
+  const meanLoadPercent = hubs.reduce(
+    (sum, { placement }) => sum + placement.loadPercent / hubs.length,
+    0,
+  )
+
+  return { members, candidates, hubs, loadPercent: meanLoadPercent }
+}
+
+/** Sorts the oldest members first, and breaks ties by their keys. */
+function byJoinTime(a: OverlayMember, b: OverlayMember): number {
+  return a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1)
+}
+
+/**
+ * Returns whether a member should be a hub from now on, which it then publishes in its placement.
+ * While the hubs' load is high, the next candidate is promoted. While it is low, the last hub is
+ * released.
+ */
+export function shouldBeHub(peer: string, cluster: Cluster, settings: ConnectionSettings): boolean {
+  const { candidates, hubs, loadPercent } = cluster
+  const isHub = hubs.some((hub) => hub.peer === peer)
+  if (!isHub) {
+    const next = candidates.find((candidate) => !hubs.includes(candidate))
+    return next?.peer === peer && loadPercent > settings.hubPromotePercent
+  }
+
+  const isSpare = hubs.length > settings.hubsMin && hubs.at(-1)?.peer === peer
+  const isReleased = isSpare && loadPercent < settings.hubReleasePercent
+  return !isReleased
 }

@@ -1,15 +1,11 @@
-// Chooses the neighbours of one peer in one *overlay*, a mesh of direct links. The peer has *slots*
-// for links to nearby peers, to random peers, and to supernodes, which serve the whole overlay.
-//
-// Candidates for a slot are the members of hidden rooms called *groups*: our home group, and a
-// temporary one that we join to meet random peers. A group's member list is its *roster*. The
-// chosen candidate becomes the slot's *occupant*, and goes through three states:
+// Chooses the neighbours of one peer in one overlay. A candidate (candidates.ts) becomes the
+// occupant of a slot (slots.ts), and goes through three states:
 //
 //   connecting  the link is being opened
 //   grafting    we have sent `graft` ("be my neighbour"), to which it answers `accept` or `prune`
 //   accepted    it is our neighbour, until either side sends `prune`
 //
-// Periodic rounds retry empty slots and replace neighbours (rounds.ts). The host,
+// Periodic rounds retry empty slots and replace neighbours. The host,
 // client/connections/overlay.ts, sends the messages, and keeps a link open from a `hold` effect
 // until its `release`.
 //
@@ -19,19 +15,22 @@
 // 3. A neighbour that is being replaced is pruned only after its replacement has accepted.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { NEVER } from '../../core/base/units.ts'
+import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import { AVOID_MS, Backoff } from '../backoff.ts'
 import type { TopologyMessage } from '../frames.ts'
 import { INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
-import { CandidateSearch } from './candidate-search.ts'
-import { Candidates, type Vacancy } from './candidates.ts'
-import type { Cluster } from './clusters.ts'
-import { Introductions } from './introductions.ts'
-import { type Candidate, type LinkPurpose, Occupant } from './occupant.ts'
-import { Rounds } from './rounds.ts'
-import { ShapeChoice } from './shape-choice.ts'
-import { findLeastUseful, shouldAccept, wantsLink } from './slot-rules.ts'
-import { Slots } from './slots.ts'
+import { Candidates, isClusterLink, type Vacancy } from './candidates.ts'
+import type { Cluster } from './group.ts'
+import { type Candidate, type LinkPurpose, minBy, Occupant } from './occupant.ts'
+import { OwnPlacement } from './own-placement.ts'
+import {
+  findLeastUseful,
+  findSurplus,
+  ShapeChoice,
+  shouldAccept,
+  Slots,
+  wantsLink,
+} from './slots.ts'
 import type {
   Conduct,
   OverlayMember,
@@ -61,11 +60,18 @@ type Penalty =
 
 const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
+const ROUND_MS = 30_000
+/** How often a peer prunes surplus neighbours and looks for a better near neighbour. */
+const OPTIMISE_INTERVAL_MS = MINUTE_MS
+/** How often a peer replaces one random link that is older than `ROTATE_AGE_MS`. */
+const ROTATE_INTERVAL_MS = 5 * MINUTE_MS
+const ROTATE_AGE_MS = HOUR_MS
+
 export class Topology implements Machine<TopologyInput, TopologyEffect> {
+  readonly #config: TopologyConfig
   readonly #slots: Slots
-  readonly #introductions: Introductions
-  readonly #search: CandidateSearch
-  readonly #rounds: Rounds
+  readonly #candidates: Candidates
+  readonly #placement: OwnPlacement
   readonly #shapeChoice = new ShapeChoice()
   readonly #backoff = new Backoff()
   /** The number of peers in the overlay. No link is opened until it is known. */
@@ -77,23 +83,19 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
+  #nextRoundAtMs = NEVER
+  #optimiseAtMs = NEVER
+  #rotateAtMs = NEVER
+  /** The near neighbour for which the last optimisation found a better replacement. */
+  #outscored: Occupant | undefined
+
   constructor(config: TopologyConfig) {
-    const slots = new Slots(config.self, config.settings)
-    const candidates = new Candidates(slots, this.#backoff, config.random)
     const emit = (effect: TopologyEffect) => this.#effects.push(effect)
 
-    this.#slots = slots
-    this.#introductions = new Introductions(slots, config.random)
-    this.#search = new CandidateSearch(slots, candidates, this.#introductions, emit)
-    this.#rounds = new Rounds(config, slots, candidates, {
-      emit,
-      prune: (neighbour) => this.#prune(neighbour, 'retryLater'),
-      replace: ({ slot, member }, candidate) =>
-        this.#occupySlot(candidate, { slot, isOpenedByUs: true, replaces: member.peer }),
-      rotate: (neighbour) => {
-        this.#rotating = neighbour
-      },
-    })
+    this.#config = config
+    this.#slots = new Slots(config.self, config.settings)
+    this.#candidates = new Candidates(this.#slots, this.#backoff, config.random, emit)
+    this.#placement = new OwnPlacement(config, this.#slots)
   }
 
   /** How the overlay is laid out for its size. In a `complete` one, everyone links to everyone. */
@@ -117,9 +119,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   get wakeAtMs(): number | undefined {
     const deadlinesMs = Array.from(this.#slots.occupants.values(), ({ deadlineMs }) => deadlineMs)
     const atMs = Math.min(
-      this.#rounds.wakeAtMs,
+      this.#nextRoundAtMs,
       this.#shapeChoice.wakeAtMs ?? NEVER,
-      this.#search.wakeAtMs(this.#nowMs),
+      this.#candidates.wakeAtMs(this.#nowMs) ?? NEVER,
       ...deadlinesMs,
     )
 
@@ -151,7 +153,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     switch (input.kind) {
       case 'size':
         if (this.#overlaySize === undefined) {
-          this.#rounds.start(this.#nowMs)
+          this.#startRounds(this.#nowMs)
         }
 
         this.#overlaySize = input.size
@@ -163,7 +165,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       case 'group':
         return input.group === 'home'
           ? this.#slots.setHomeRoster(input.members)
-          : this.#search.setTemporaryRoster(input.members)
+          : this.#candidates.setTemporaryRoster(input.members)
 
       case 'link':
         return this.#onLinkChanged(input.peer, input.state, input.roundTripMs)
@@ -175,7 +177,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return this.#recordConduct(input.peer, input.conduct)
 
       case 'edge':
-        this.#search.setEdgeOffline(input.isOffline)
+        this.#candidates.setEdgeOffline(input.isOffline)
         this.#refusals = 0
         return
 
@@ -193,10 +195,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       }
     }
 
-    if (this.#nowMs >= this.#rounds.wakeAtMs) {
-      this.#refusals = 0
-      this.#search.allowNextJoin() // We may join the temporary group once per round.
-      this.#rounds.run({ isEdgeOffline: this.#search.isEdgeOffline }, this.#nowMs)
+    if (this.#nowMs >= this.#nextRoundAtMs) {
+      this.#runRound(this.#nowMs)
     }
   }
 
@@ -272,7 +272,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
       case 'introduce':
         if (occupant?.state === 'accepted') {
-          this.#introductions.record(occupant, message.peers)
+          this.#candidates.recordIntroductions(occupant, message.peers)
         }
     }
   }
@@ -326,7 +326,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const introducer = this.#slots.neighbours.find(
       (other) => other.member.peer === input.introducer,
     )
-    return introducer && this.#introductions.toMember(peer, introducer, this.#nowMs)
+    return introducer && this.#candidates.toMember(peer, introducer, this.#nowMs)
   }
 
   #accept(occupant: Occupant): void {
@@ -396,7 +396,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
     this.#tryFill({ slot: 'random', replaced: this.#rotating }, overlaySize)
 
-    if (!this.#search.awaitsRoster(this.#nowMs)) {
+    if (!this.#candidates.awaitsRoster(this.#nowMs)) {
       this.#rotating = undefined
     }
   }
@@ -404,8 +404,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   /** We meet random peers in the temporary group, and must stay there until all have answered. */
   #leaveTemporaryGroupIfDone(): void {
     const pendingLinks = this.#slots.count(({ state }) => state !== 'accepted')
-    if (pendingLinks === 0 && !this.#search.awaitsRoster(this.#nowMs)) {
-      this.#search.leaveTemporaryGroup()
+    if (pendingLinks === 0 && !this.#candidates.awaitsRoster(this.#nowMs)) {
+      this.#candidates.leaveTemporaryGroup()
     }
   }
 
@@ -420,7 +420,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** Opens a link to a candidate. Returns false if there is none yet. */
   #tryFill(vacancy: Vacancy, overlaySize: number): boolean {
-    const candidate = this.#search.findOrRequest(vacancy, overlaySize, this.#nowMs)
+    const candidate = this.#candidates.findOrRequest(vacancy, overlaySize, this.#nowMs)
     if (candidate === undefined) {
       return false
     }
@@ -428,6 +428,125 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const { slot, replaced } = vacancy
     this.#occupySlot(candidate, { slot, isOpenedByUs: true, replaces: replaced?.member.peer })
     return true
+  }
+
+  // ---- rounds -----------------------------------------------------------------------------------
+
+  /**
+   * Schedules the first rounds. They are brought forward by a random time, so that peers that
+   * joined together do not all act at the same moment.
+   */
+  #startRounds(nowMs: number): void {
+    const startMs = nowMs - (this.#config.random() * ROUND_MS) / 2
+    this.#nextRoundAtMs = startMs + ROUND_MS
+    this.#optimiseAtMs = startMs + OPTIMISE_INTERVAL_MS
+    this.#rotateAtMs = startMs + ROTATE_INTERVAL_MS
+  }
+
+  /**
+   * Every round refreshes the round-trip times, and from those our placement. Some also prune
+   * surplus neighbours, replace the worst near one, or exchange a random one for a new random peer.
+   * Without the edge, a round skips the steps that need an up-to-date roster.
+   */
+  #runRound(nowMs: number): void {
+    const { isEdgeOffline } = this.#candidates
+    this.#refusals = 0
+    this.#candidates.allowNextJoin()
+    this.#nextRoundAtMs = nowMs + ROUND_MS
+
+    for (const neighbour of this.#slots.neighbours) {
+      neighbour.recordRoundTrip(this.#config.getRoundTripMs?.(neighbour.member.peer))
+    }
+
+    if (!isEdgeOffline) {
+      this.#effects.push(...this.#placement.update())
+    }
+
+    if (nowMs >= this.#optimiseAtMs) {
+      this.#optimiseAtMs = nowMs + OPTIMISE_INTERVAL_MS
+      this.#updateMemberEntries()
+      this.#decayDeliveryScores()
+      this.#pruneSurplus(nowMs)
+
+      if (!isEdgeOffline) {
+        this.#replaceWorstNearLink(nowMs)
+      }
+    }
+
+    const isLinkedToEveryone = this.#slots.shape === 'complete'
+    if (nowMs >= this.#rotateAtMs && !isLinkedToEveryone) {
+      this.#rotateAtMs = nowMs + ROTATE_INTERVAL_MS
+      this.#rotateOneLink(nowMs)
+    }
+  }
+
+  #rotateOneLink(nowMs: number): void {
+    const neighbour = this.#slots.neighbours.find((other) => mayRotate(other, nowMs))
+    if (neighbour !== undefined) {
+      this.#rotating = neighbour
+    }
+  }
+
+  /** Gives each peer that we link to its latest entry from the member list. */
+  #updateMemberEntries(): void {
+    for (const member of this.#slots.home.members) {
+      this.#slots.occupants.get(member.peer)?.updateMember(member)
+    }
+  }
+
+  #decayDeliveryScores(): void {
+    for (const neighbour of this.#slots.neighbours) {
+      neighbour.decayDeliveries()
+    }
+  }
+
+  #pruneSurplus(nowMs: number): void {
+    let surplus = findSurplus(this.#slots, nowMs)
+    while (surplus !== undefined) {
+      this.#prune(surplus, 'retryLater')
+      surplus = findSurplus(this.#slots, nowMs)
+    }
+  }
+
+  /** Replaces the worst near neighbour once two optimisations in a row have found a better one. */
+  #replaceWorstNearLink(nowMs: number): void {
+    const candidates = this.#candidates
+    const replaceable = this.#slots.neighbours.filter((other) => this.#isReplaceable(other))
+    const worst = minBy(replaceable, (neighbour) => neighbour.score(nowMs))
+
+    const outscoredLastTime = this.#outscored
+    this.#outscored = undefined
+    if (worst === undefined) {
+      return
+    }
+
+    // A hub, which serves the peers near it, is preferred over a peer that merely scores higher.
+    const better =
+      candidates.findReplacementHub(worst, nowMs) ?? candidates.findBetterThan(worst, nowMs)
+    if (better === undefined) {
+      return
+    }
+
+    if (worst === outscoredLastTime) {
+      this.#occupySlot(better, { slot: 'near', isOpenedByUs: true, replaces: worst.member.peer })
+    } else {
+      this.#outscored = worst
+    }
+  }
+
+  /**
+   * We never replace a link to a peer that does not forward messages. Nor do we replace one that
+   * either end needs to hold its cluster of nearby peers together.
+   */
+  #isReplaceable({ slot, member, roundTripMs }: Occupant): boolean {
+    if (slot !== 'near' || !member.isForwarder) {
+      return false
+    }
+
+    const { self } = this.#slots
+    const isNeededByUs = isClusterLink(this.#slots, { from: self, to: member }, roundTripMs)
+    const isNeededByPeer = isClusterLink(this.#slots, { from: member, to: self }, roundTripMs)
+    return !isNeededByUs && !isNeededByPeer
   }
 
   // ---- effects ----------------------------------------------------------------------------------
@@ -474,4 +593,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #send(peer: string, message: TopologyMessage): void {
     this.#effects.push({ kind: 'send', peer, message })
   }
+}
+
+/** We rotate only old random links that we asked for ourselves. */
+function mayRotate(neighbour: Occupant, nowMs: number): boolean {
+  const isOld = neighbour.timeInStateMs(nowMs) >= ROTATE_AGE_MS
+  return neighbour.slot === 'random' && neighbour.isOpenedByUs && isOld
 }

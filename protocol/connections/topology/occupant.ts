@@ -1,11 +1,5 @@
-// What we know about a peer that occupies one of our slots for links in an *overlay*, a mesh where
-// each peer links to a few others. Once it has accepted, it is our *neighbour*. The topology
-// machine (machine.ts) uses the score to decide which neighbour to drop first.
-//
-// States
-//   connecting  the link to the peer is being opened
-//   grafting    we have sent `graft` ("be my neighbour"), and wait for the answer
-//   accepted    both sides have accepted
+// What we know about the peer in one of our slots. The topology machine uses its score to decide
+// which neighbour to drop first.
 
 import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'

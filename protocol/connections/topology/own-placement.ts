@@ -1,11 +1,9 @@
-// Maintains this peer's *placement*: its network coordinate, whether it is a hub for the peers near
-// it, and its load. The distance between two coordinates predicts the round trip between their
-// peers, so it is measured in milliseconds. Peers form clusters from each other's placements
-// (clusters.ts). The topology machine calls `update` periodically.
+// Maintains this peer's placement, from which the members of its group form clusters (group.ts).
+// The topology machine calls `update` in every round.
 
 import type { Coordinate, Placement } from '../frames.ts'
-import { shouldBeHub } from './clusters.ts'
 import { coordinateAt, displacementMs, refine } from './coordinates.ts'
+import { shouldBeHub } from './group.ts'
 import type { Slots } from './slots.ts'
 import type { TopologyConfig, TopologyEffect } from './types.ts'
 

@@ -1,8 +1,4 @@
 // The configuration, inputs and effects of the topology machine.
-//
-// That machine chooses a peer's neighbours in an overlay, which is a mesh of direct links.
-// Candidates come from *groups*, which are hidden rooms: the peer's home group, and a temporary
-// one. A group's *roster* is its member list.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Placement, TopologyMessage } from '../frames.ts'

@@ -60,7 +60,7 @@ export function encodeMissing(): Uint8Array<ArrayBuffer> {
 export type BlockAnswer =
   | { readonly kind: 'block'; readonly bytes: Uint8Array }
   | { readonly kind: 'missing' }
-export type FrameProblem = 'malformed' | 'too-large'
+type FrameProblem = 'malformed' | 'too-large'
 
 export function isFrameProblem(result: readonly unknown[] | FrameProblem): result is FrameProblem {
   return typeof result === 'string'

@@ -23,7 +23,7 @@ const view = new DataView(input.buffer)
 const state = new Int32Array(HASH_BYTES / 4)
 let sha256: Sha256Block | undefined
 
-export interface MerkleTree {
+interface MerkleTree {
   readonly root: Uint8Array
   /** Returns the concatenated siblings of a leaf and of its ancestors, from the leaf up. */
   path(index: number): Uint8Array

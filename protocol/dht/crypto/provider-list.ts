@@ -32,7 +32,7 @@ import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.t
 const TTL_KIND = 'provided'
 
 /** A list's head, including the fields needed to check that a key belongs to the list. */
-export interface HeadWithRoot extends ProviderListHead {
+interface HeadWithRoot extends ProviderListHead {
   readonly count: number
   readonly root: Uint8Array
 }

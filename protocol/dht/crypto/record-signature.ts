@@ -52,6 +52,14 @@ export function isValidTtl(kind: TtlKind, ttlSeconds: number): boolean {
   return ttlSeconds >= DHT_TTL_SECONDS_MIN && ttlSeconds <= DHT_TTL_SECONDS_MAX[kind]
 }
 
+/**
+ * Converts a TTL to whole seconds, rounding up and clamping it to the limits for this kind of
+ * record.
+ */
+export function toTtlSeconds(kind: TtlKind, ms: number): number {
+  return Math.min(DHT_TTL_SECONDS_MAX[kind], Math.max(DHT_TTL_SECONDS_MIN, Math.ceil(ms / 1_000)))
+}
+
 interface Times {
   readonly createdMs: number
   readonly ttlSeconds: number
@@ -85,7 +93,7 @@ export async function computeDigest(
   return blake3Of(value)
 }
 
-export interface NewValue {
+interface NewValue {
   readonly value: Uint8Array
   readonly ttlSeconds: number
   readonly code?: HashCode

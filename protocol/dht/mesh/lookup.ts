@@ -216,7 +216,7 @@ export class LookupPaths implements OwnLookup {
 }
 
 /** Returns the records or provider entries in an answer. */
-export function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
+function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
   if (answer.kind === 'record') {
     return [answer.bytes]
   }

@@ -119,7 +119,7 @@ interface Transmission {
  * `hedge` means that the neighbour is slow and another should be tried too. `expired` means that
  * the deadline has passed.
  */
-export interface RequestTimer {
+interface RequestTimer {
   readonly kind: 'hedge' | 'expired'
   readonly request: RoutedRequest
   readonly to: RoutingEntry

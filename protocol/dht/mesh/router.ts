@@ -387,9 +387,9 @@ export class RequestRouter {
 // ---- the next hop -------------------------------------------------------------------------------
 
 /** Why a request can go no further. */
-export type PathEnd = 'dead-end' | 'out-of-time'
+type PathEnd = 'dead-end' | 'out-of-time'
 
-export interface NextHop {
+interface NextHop {
   readonly to: RoutingEntry
   /** What the request has left when it reaches the neighbour. */
   readonly budget: { readonly hops: number; readonly detours: number; readonly withinMs: number }
@@ -397,7 +397,7 @@ export interface NextHop {
   readonly hedgeAtMs: number | undefined
 }
 
-export function chooseNextHop(
+function chooseNextHop(
   request: RoutedRequest,
   { self, routingTable, nowMs }: NodeState,
 ): NextHop | PathEnd {
@@ -454,14 +454,14 @@ export function chooseNextHop(
  * True if a search has more detours left than a normal one starts with. The router spends those on
  * asking another neighbour when one has found nothing.
  */
-export function isThorough({ message, paidRetries }: RoutedRequest): boolean {
+function isThorough({ message, paidRetries }: RoutedRequest): boolean {
   return message.detours - paidRetries > MESH_DETOURS
 }
 
 // ---- the node's own answers, whose `hops` is 0 because nobody has relayed them yet --------------
 
 /** Returns undefined unless this node's store has what the request searches for. */
-export function answerFromStore(
+function answerFromStore(
   { kind, key, token }: MeshRequest,
   { store, dateMs }: NodeState,
 ): MeshAnswer | undefined {
@@ -479,7 +479,7 @@ export function answerFromStore(
 }
 
 /** Returns the answer to a neighbour's request that ends at this node. */
-export function answerAtPathEnd(
+function answerAtPathEnd(
   { message, isStoredHere, hasDiscardedAnswer }: RoutedRequest,
   cause: PathEnd,
   { routingTable }: NodeState,

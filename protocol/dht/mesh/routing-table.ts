@@ -126,7 +126,7 @@ export const MESH_BUCKET_MAX = 20
  */
 export const MESH_NEIGHBOURS_MAX = 64
 
-export type AddResult =
+type AddResult =
   | { readonly kind: 'added' }
   | { readonly kind: 'tableFull' }
   /** The new neighbour may still replace `oldest` later, if that fails to answer a ping. */

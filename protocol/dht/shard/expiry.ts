@@ -27,7 +27,7 @@ type SweepState =
   | { readonly kind: 'ordered' }
   | { readonly kind: 'running'; readonly nextPage: SweepCursor }
 
-export interface SweepResult {
+interface SweepResult {
   /** Number of rows that this page deleted. */
   readonly deleted: number
   /** Number of rows that this page and the earlier ones of its sweep have left in place. */

@@ -61,7 +61,7 @@ export const SHARD_HELD_REQUESTS_MAX = 1_024
 const QUERIES_PER_CALL_MAX = 3
 
 /** A call from the Worker, with clients' requests. */
-export interface WorkerCall<Origin> {
+interface WorkerCall<Origin> {
   readonly kind: 'worker'
   /** An opaque handle that says where to send the answer. */
   readonly origin: Origin
@@ -69,17 +69,17 @@ export interface WorkerCall<Origin> {
 }
 
 /** A call from one of this shard's own children, which asks for records from before the split. */
-export interface ChildCall<Child> {
+interface ChildCall<Child> {
   readonly kind: 'child'
   /** An opaque handle that says where to send the answer. */
   readonly child: Child
   readonly lookups: readonly ShardLookup[]
 }
 
-export type Call<Origin, Child> = WorkerCall<Origin> | ChildCall<Child>
+type Call<Origin, Child> = WorkerCall<Origin> | ChildCall<Child>
 
 /** A call that has not been answered yet. */
-export interface PendingCall<Origin, Child> {
+interface PendingCall<Origin, Child> {
   readonly call: Call<Origin, Child>
   /** The rows that the parent has returned for this call so far. */
   readonly inherited: Map<string, FoundRows>
@@ -520,7 +520,7 @@ export class ShardMachine<Origin, Child>
   }
 }
 
-export function createPendingCall<Origin, Child>(
+function createPendingCall<Origin, Child>(
   call: Call<Origin, Child>,
 ): PendingCall<Origin, Child> {
   return { call, inherited: new Map(), askedLookups: [], queryCount: 0 }

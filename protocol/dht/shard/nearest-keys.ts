@@ -12,7 +12,7 @@ import type { Key } from '../types.ts'
  * Returns up to `limit` keys, starting at `from`. The range is `from <= key <= to` going up, and
  * `to <= key < from` going down.
  */
-export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) => Key[]
+type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) => Key[]
 
 /**
  * Returns the keys with the given prefix that are closest to the target by XOR distance, closest

@@ -26,7 +26,7 @@ import {
 } from './types.ts'
 
 /** The parent's answers to the lookups of one call, by `lookupId`. */
-export type InheritedRows = ReadonlyMap<string, FoundRows>
+type InheritedRows = ReadonlyMap<string, FoundRows>
 
 type RecordLookup = Extract<ShardLookup, { kind: 'record' }>
 
@@ -351,6 +351,6 @@ export function lookupId(lookup: ShardLookup): string {
   }
 }
 
-export function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number): boolean {
+function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number): boolean {
   return row !== undefined && row.expiresAtMs > nowMs
 }

@@ -39,7 +39,7 @@ import type { ProviderRow, RecordRow, ShardStore, ShardUsage } from './types.ts'
 /** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
 
-export interface ShardContext {
+interface ShardContext {
   readonly store: ShardStore
   readonly quota: Quota
   readonly view: RecordView
@@ -105,7 +105,7 @@ function* requestKeys(request: ShardRequest): Iterable<Uint8Array> {
 
 // ---- records ------------------------------------------------------------------------------------
 
-export function findClosest(
+function findClosest(
   { view, prefix }: ShardContext,
   request: ShardRequest & { readonly kind: 'closest' },
 ): ShardAnswer {
@@ -120,7 +120,7 @@ function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
   return isAddressTag(owner) ? { key, bytes, region: regionOfAddressTag(owner) } : { key, bytes }
 }
 
-export function getRecord(
+function getRecord(
   { view }: ShardContext,
   request: ShardRequest & { readonly kind: 'get' },
 ): ShardAnswer {
@@ -130,7 +130,7 @@ export function getRecord(
     : { kind: 'record', bytes: row.bytes, expiresAtMs: row.expiresAtMs }
 }
 
-export function putRecord(
+function putRecord(
   context: ShardContext,
   { record, owner: sender, addressTag }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
@@ -201,7 +201,7 @@ const TIMES_END = 28
  * Returns the row of a new record, which may be deleted as soon as it expires. The caller postpones
  * `deleteAtMs` if the row has to hide an older record in the parent shard.
  */
-export function toRecordRow(record: StoredRecord, owner: Uint8Array, nowMs: number): RecordRow {
+function toRecordRow(record: StoredRecord, owner: Uint8Array, nowMs: number): RecordRow {
   const expiresAtMs = cappedExpiryMs(record, nowMs)
   const isValue = record.kind === 'value'
   return {
@@ -236,7 +236,7 @@ function cappedExpiryMs(record: StoredRecord, nowMs: number): number {
 type WriteVerdict = 'write' | 'unchanged' | 'stale'
 
 /** Compares a new row with the stored one. The stored row must not have expired. */
-export function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
   if (incoming.sequence !== existing.sequence) {
     return incoming.sequence > existing.sequence ? 'write' : 'stale'
   }
@@ -284,7 +284,7 @@ function preferGreaterDigest(incoming: RecordRow, existing: RecordRow): WriteVer
  * Returns true if a refresh extends the record, and the stored record has at most a quarter of the
  * new lifetime left.
  */
-export function isWorthWriting(
+function isWorthWriting(
   incomingExpiryMs: number,
   existingExpiryMs: number,
   nowMs: number,
@@ -319,7 +319,7 @@ function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
  */
 export const SHARD_PROVIDERS_MAX = 64
 
-export function findProviders(
+function findProviders(
   { view, selection }: ShardContext,
   request: ShardRequest & { readonly kind: 'providers' },
 ): ShardAnswer {
@@ -364,7 +364,7 @@ interface PlannedWrite {
 }
 
 /** Records that a peer provides the given keys. */
-export function provide(
+function provide(
   context: ShardContext,
   request: ShardRequest & { readonly kind: 'provide' },
 ): ShardAnswer {

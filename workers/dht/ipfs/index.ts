@@ -32,13 +32,13 @@ const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
 const IPNS_CACHE_SECONDS_MAX = 60
 
 /** The schema `peer` of the Delegated Routing V1 HTTP API. */
-export const RoutedPeer = s.object(
+const RoutedPeer = s.object(
   { Schema: s.only('peer'), ID: s.text(), Addrs: s.list(s.text()), Protocols: s.list(s.text()) },
   'RoutedPeer',
 )
-export type PeerEntry = s.TypeOf<typeof RoutedPeer>
+type PeerEntry = s.TypeOf<typeof RoutedPeer>
 
-export const NDJSON = 'application/x-ndjson'
+const NDJSON = 'application/x-ndjson'
 
 /** Any other refusal is reported as 422. */
 const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
@@ -338,7 +338,7 @@ const EMPTY_CACHE_SECONDS = 15
 const UNKNOWN = 'unknown'
 
 /** Describes a peer. `record` is its announcement, or undefined if only its id is known. */
-export function toPeerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
+function toPeerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
   const signed = record && readSignedRecord(record)
   const announcement = signed && tryDecodeAnnouncement(signed.value)
   return {
@@ -400,7 +400,7 @@ function passesFilters(address: string, filters: readonly string[]): boolean {
   return wanted.length === 0 || wanted.some((filter) => parts.has(filter))
 }
 
-export function answerPeers(
+function answerPeers(
   c: EdgeContext,
   field: 'Providers' | 'Peers',
   peers: readonly PeerEntry[],

@@ -43,7 +43,7 @@ export function isCurrentEra(era: number, nowMs: number): boolean {
 }
 
 /** The input of the proof-of-work solver. `binding` is the PeerId. */
-export interface NodePuzzle {
+interface NodePuzzle {
   readonly challenge: Uint8Array
   readonly binding: Uint8Array
   readonly bits: number

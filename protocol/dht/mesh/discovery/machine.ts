@@ -40,7 +40,7 @@ import {
   shorterPrefixInBucket,
 } from './rooms.ts'
 
-export interface DiscoveryConfig {
+interface DiscoveryConfig {
   readonly self: Uint8Array
   readonly random: Random
   /** Returns false while the pool of links is full. */

@@ -2,8 +2,11 @@
 // edge or a network. It records the rooms and links of each node, and how often the node entered a
 // room.
 
-import { ConnectionManager } from '../../../../protocol/connections/manager/machine.ts'
-import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
+import {
+  ConnectionManager,
+  type ManagerEffect,
+  type ManagerInput,
+} from '../../../../protocol/connections/manager/machine.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {

@@ -1,24 +1,35 @@
-// Implements `dht.announce`. An *announcement* is the signed record in which a peer tells others
-// how to reach it, and which *capabilities* (named services) it offers. The client also lists
+// Publishes this client's announcement, and looks up those of other peers. The client also lists
 // itself as a provider under an address derived from each capability, so that others can search by
 // capability. Both are renewed for as long as the client is open.
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import {
+  DHT_ANNOUNCEMENT_BYTES_MAX,
+  DHT_PROVIDERS_ANSWERED_MAX,
+} from '../../protocol/dht/limits.ts'
+import {
+  encodeAnnouncement,
+  type NodeClaim,
+  tryDecodeAnnouncement,
+} from '../../protocol/dht/records/announcement.ts'
 import { SHA2_256, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { AboutPeer, Published } from './api.ts'
+import type { AboutPeer, KnownPeer, Provider, Published } from './api.ts'
 import { type ContentAddress, createCid, RAW } from './cids.ts'
 import type { ContentProvider } from './content-provider.ts'
+import { skipMissingOrInvalid, unverifiedError } from './errors.ts'
 import type { Mesh } from './mesh/mesh.ts'
-import { completeFields, encodeOwnAnnouncement } from './own-announcement.ts'
 import { ownEdges } from './own-edges.ts'
-import { type Republisher, renewAtMs } from './republisher.ts'
+import type { DhtQueries, QueryOptions } from './queries.ts'
+import { renewAtMs, type Republisher } from './republisher.ts'
 import { type SignedRecords, toPublished } from './signed-records.ts'
 
-interface AnnouncerParts {
+interface AnnouncementParts {
   readonly host: FeatureHost
   readonly mesh: Mesh
+  readonly queries: DhtQueries
   readonly records: SignedRecords
   readonly provider: ContentProvider
   readonly republisher: Republisher
@@ -38,11 +49,11 @@ interface LocalAnnouncement extends Published {
   readonly record: Verified<SignedRecord>
 }
 
-export class Announcer {
-  readonly #parts: AnnouncerParts
+export class Announcements {
+  readonly #parts: AnnouncementParts
   #latest: LocalAnnouncement | undefined
 
-  constructor(parts: AnnouncerParts) {
+  constructor(parts: AnnouncementParts) {
     this.#parts = parts
   }
 
@@ -120,6 +131,55 @@ export class Announcer {
     const edgeInfo = await this.#parts.host.edge.info()
     return edgeInfo?.region ?? ''
   }
+
+  // ---- other peers' announcements ---------------------------------------------------------------
+
+  /** Rejects with `not-found` if the peer has no announcement, or `unverified` if it is invalid. */
+  async find(peer: Uint8Array, options: QueryOptions): Promise<Omit<KnownPeer, 'peer'>> {
+    const found = await this.#parts.records.find('announcement', peer, NO_BYTES, options)
+    const announcement = tryDecodeAnnouncement(found.value)
+    if (announcement === undefined) {
+      throw unverifiedError('the announcement is malformed')
+    }
+
+    const { addresses, capabilities, rooms, mailbox, region, edges = [] } = announcement
+    const { sequence, expiresAt } = found
+    return { addresses, capabilities, rooms, mailbox, region, edges, sequence, expiresAt }
+  }
+
+  /**
+   * Finds other peers that offer a capability. A peer's entry under the capability's key cannot be
+   * withdrawn and may be out of date, so we confirm it by reading the peer's current announcement.
+   */
+  async findCapable(
+    capability: string,
+    limit: number,
+    signal: AbortSignal,
+  ): Promise<readonly KnownPeer[]> {
+    const { host, queries } = this.#parts
+    const { block } = await capabilityAddress(host, capability)
+    const key = block.digest
+    const providers = await queries.findProviders(key, DHT_PROVIDERS_ANSWERED_MAX, { signal })
+    const candidates = providers.filter(({ peer }) => peer !== host.self.id)
+
+    const capable: KnownPeer[] = []
+    const addIfCapable = async ({ peer }: Provider) => {
+      const announcement = await this.find(parsePeerId(peer), { signal }).catch(
+        skipMissingOrInvalid,
+      )
+      if (announcement?.capabilities.includes(capability)) {
+        capable.push({ peer, ...announcement })
+      }
+    }
+
+    // Look up only as many candidates at a time as are still needed.
+    while (capable.length < limit && candidates.length > 0) {
+      const batch = candidates.splice(0, limit - capable.length)
+      await Promise.all(batch.map(addIfCapable))
+    }
+
+    return capable
+  }
 }
 
 /**
@@ -134,10 +194,60 @@ function encodeForComparison(about: AboutPeer, region: string): Uint8Array {
  * Maps a capability to the address under which the peers that announce it list themselves as
  * providers.
  */
-export async function capabilityAddress(
+async function capabilityAddress(
   host: FeatureHost,
   capability: string,
 ): Promise<ContentAddress> {
   const digest = await host.suite.hash.sha256(utf8(`waypost/1 capability ${capability}`))
   return { cid: createCid(RAW, digest), codec: RAW, block: { code: SHA2_256, digest } }
+}
+
+// ---- the contents of our own announcement -------------------------------------------------------
+
+/** Number of bytes to reserve in the announcement's JSON for the proof of this client's node id. */
+const NODE_CLAIM_BYTES = 64
+
+/** The fields that the client adds to those of the application. */
+interface ClientFields {
+  node?: NodeClaim | undefined
+  edges?: readonly string[] | undefined
+}
+
+/** Fills in the fields that the application has omitted. */
+export function completeFields(about: AboutPeer, detectedRegion = ''): Required<AboutPeer> {
+  const { addresses = [], capabilities = [], rooms = [], mailbox = false } = about
+  return { addresses, capabilities, rooms, mailbox, region: about.region ?? detectedRegion }
+}
+
+/**
+ * Encodes the application's fields, and adds those of the client if there is space left. Throws a
+ * RangeError if the application's fields are invalid or too long.
+ */
+export function encodeOwnAnnouncement(
+  fields: Required<AboutPeer>,
+  { node, edges = [] }: ClientFields = {},
+): Uint8Array<ArrayBuffer> {
+  const bytes = encodeAnnouncement(fields)
+
+  // The application's fields come first. The node id and then the edges get the remaining space.
+  let bytesLeft = DHT_ANNOUNCEMENT_BYTES_MAX - bytes.length
+  const tryReserve = (byteCount: number) => {
+    if (byteCount > bytesLeft) {
+      return false
+    }
+
+    bytesLeft -= byteCount
+    return true
+  }
+
+  const included: ClientFields = {}
+  if (node !== undefined && tryReserve(NODE_CLAIM_BYTES)) {
+    included.node = node
+  }
+
+  if (edges.length > 0 && tryReserve(utf8(JSON.stringify({ edges })).length)) {
+    included.edges = edges
+  }
+
+  return encodeAnnouncement({ ...fields, ...included })
 }
