@@ -4,8 +4,8 @@ import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 import {
   type Caller,
-  pickWeighted,
   STRATEGIES as PRODUCT_STRATEGIES,
+  pickWeighted,
   type Strategy,
   type Target,
 } from '../../protocol/dht/balancer.ts'

@@ -276,7 +276,10 @@ export class Circuits {
   /** Opens a circuit through the introducer, unless there is already another path to the peer. */
   openIntroduced(peer: string, introducer: string): void {
     this.#lastSequence++
-    const circuit = this.#openIntroducedEnd(peer, { forwarder: introducer, sequence: this.#lastSequence })
+    const circuit = this.#openIntroducedEnd(peer, {
+      forwarder: introducer,
+      sequence: this.#lastSequence,
+    })
     if (circuit !== undefined) {
       this.#sendRequest(peer, circuit)
     }
@@ -377,7 +380,7 @@ export class Circuits {
     for (const [peer, { kind, route }] of this.#byPeer) {
       const chosenRoute = this.#table.chosenRoutes.get(peer)
 
-      // A neighbour can also set up a circuit, by introducing a peer . Such a circuit stays open
+      // A neighbour can also set up a circuit, by introducing a peer. Such a circuit stays open
       // only while the table has no route. Otherwise the neighbour could force itself on us as the
       // forwarder.
       if (kind === 'introduced' && chosenRoute === undefined) {

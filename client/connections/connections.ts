@@ -18,9 +18,9 @@ import {
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
+  type Contact,
   checkChoice,
   checkOptions,
-  type Contact,
   type Endpoint,
   type FeatureHost,
   nowMs,

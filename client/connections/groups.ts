@@ -12,8 +12,8 @@ import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import {
   GROUP_PREFIX,
   isOwnEntry,
-  type Origin,
   ORIGIN_BYTES,
+  type Origin,
   readOrigin,
 } from '../../protocol/core/room/origin.ts'
 import {

@@ -25,10 +25,11 @@ import type {
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 export type { Share } from '../../protocol/core/base/traffic.ts'
-export type { Holder, HolderListener } from './types.ts'
 export { type RankedEdge, rankEdges } from './rank-edges.ts'
 export type {
   HeldLink,
+  Holder,
+  HolderListener,
   Overlay,
   OverlayListener,
   OverlaySendOptions,

@@ -33,8 +33,7 @@ class Loader {
    */
   readonly load = lazy(() =>
     loadCode(() => import('./connections.ts')).then(
-      ({ Connections }) =>
-        new Connections(this.#host, this.#probes, () => this.#isInteractive),
+      ({ Connections }) => new Connections(this.#host, this.#probes, () => this.#isInteractive),
       (error) => {
         this.#host.report.failure('loading')(error)
         throw error

@@ -6,8 +6,8 @@
 import {
   type OverlayFrame,
   parseEndpointKey,
-  toEndpointKey,
   type TopologyMessage,
+  toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import type { LinkState } from '../../protocol/connections/manager/machine.ts'

@@ -23,7 +23,7 @@ import { skipMissingOrInvalid, unverifiedError } from './errors.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import { ownEdges } from './own-edges.ts'
 import type { DhtQueries, QueryOptions } from './queries.ts'
-import { renewAtMs, type Republisher } from './republisher.ts'
+import { type Republisher, renewAtMs } from './republisher.ts'
 import { type SignedRecords, toPublished } from './signed-records.ts'
 
 interface AnnouncementParts {
@@ -194,10 +194,7 @@ function encodeForComparison(about: AboutPeer, region: string): Uint8Array {
  * Maps a capability to the address under which the peers that announce it list themselves as
  * providers.
  */
-async function capabilityAddress(
-  host: FeatureHost,
-  capability: string,
-): Promise<ContentAddress> {
+async function capabilityAddress(host: FeatureHost, capability: string): Promise<ContentAddress> {
   const digest = await host.suite.hash.sha256(utf8(`waypost/1 capability ${capability}`))
   return { cid: createCid(RAW, digest), codec: RAW, block: { code: SHA2_256, digest } }
 }

@@ -17,7 +17,7 @@ import type { FeatureHost, WaypostStream } from '../core/index.ts'
 import type { BlockStore } from './block-store.ts'
 import type { ContentAddress } from './cids.ts'
 import type { DhtQueries } from './queries.ts'
-import { renewAtMs, type Republisher } from './republisher.ts'
+import { type Republisher, renewAtMs } from './republisher.ts'
 import type { FileTree } from './unixfs.ts'
 
 /** A provider list's entry in the table of maximum lifetimes, `DHT_TTL_SECONDS_MAX`. */

@@ -9,6 +9,7 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import {
   type DialAttempt,
@@ -27,7 +28,6 @@ import {
   type Meeting,
   nowMs,
   oncePer,
-  type PeerId,
   type Waypost,
 } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
@@ -114,8 +114,7 @@ export class Finder {
     return new Introductions(connector, this.#key.tag, {
       mayAdd: (id) => this.#mayAdd(id),
       isVerified: (endpoint) => this.isVerified(endpoint),
-      onIntroduced: (endpoint, source) =>
-        this.#addCandidate(endpoint, source, nowMs() + VERIFY_MS),
+      onIntroduced: (endpoint, source) => this.#addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
   }
 

@@ -15,8 +15,8 @@ import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import {
   parseAbilities,
   parseTcpDescription,
-  tcpLine,
   type Transport,
+  tcpLine,
   transportsBetween,
 } from '../../protocol/node/addresses.ts'
 import type { PeerId } from '../core/index.ts'
@@ -79,8 +79,7 @@ export class NodePath implements DirectPath {
     this.#enqueue(() => {
       const transports = transportsBetween(this.#connector.abilities, parseAbilities(sdp))
       const hasWebRtc = transports.includes('webrtc')
-      const fallBack = () =>
-        hasWebRtc ? this.#applyWebRtcAnswer(sdp) : this.#giveUpUnlessOpen()
+      const fallBack = () => (hasWebRtc ? this.#applyWebRtcAnswer(sdp) : this.#giveUpUnlessOpen())
 
       if (!transports.includes('tcp')) {
         return fallBack()
@@ -221,13 +220,20 @@ export class NodePath implements DirectPath {
    */
   async #predictPorts(): Promise<void> {
     const isTryingWebRtc = this.#rtc !== undefined && this.#winner === undefined
-    if (this.#hasPredictedPorts || !isTryingWebRtc || this.#connector.options.portPrediction === false) {
+    if (
+      this.#hasPredictedPorts ||
+      !isTryingWebRtc ||
+      this.#connector.options.portPrediction === false
+    ) {
       return
     }
 
     this.#hasPredictedPorts = true
 
-    const candidates = await this.#connector.predictPorts(stunUrls(this.#iceServers), this.#isOfferer)
+    const candidates = await this.#connector.predictPorts(
+      stunUrls(this.#iceServers),
+      this.#isOfferer,
+    )
     for (const candidate of candidates) {
       this.#pathHost.sendCandidate(candidate)
     }

@@ -232,7 +232,10 @@ export class RtcConnection {
       return false
     }
 
-    if (this.#addressByCandidate.has(candidate) || this.#addressByCandidate.size === CANDIDATES_MAX) {
+    if (
+      this.#addressByCandidate.has(candidate) ||
+      this.#addressByCandidate.size === CANDIDATES_MAX
+    ) {
       return false
     }
 

@@ -4,7 +4,7 @@
 import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
 import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
 import { SHARD_ROW_BYTES } from '../../protocol/dht/shard/quota.ts'
-import { type LookupKind, type Slot, SLOTS, SLOTS_BY_KIND } from '../../protocol/dht/shard/types.ts'
+import { type LookupKind, SLOTS, SLOTS_BY_KIND, type Slot } from '../../protocol/dht/shard/types.ts'
 import { type Database, placeholders, upsert } from '../core/tables.ts'
 import { heads, providers, records, states, usages } from './schema.ts'
 

@@ -2,7 +2,7 @@
 // them from its redirects.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
-import { bitAt, leadingBits, rootPrefix, ROOTS } from './key-space.ts'
+import { bitAt, leadingBits, ROOTS, rootPrefix } from './key-space.ts'
 import type { ShardSite } from './sites.ts'
 import type { Key, Moved } from './types.ts'
 

@@ -1,6 +1,6 @@
 // Reads the setting that replicates the DHT across regions, and orders those sites by distance.
 
-import { isRegion, milesBetween, type Region, REGIONS } from '../core/edge/regions.ts'
+import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
 import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
 
 export interface ShardSite {

@@ -4,11 +4,11 @@
 import { describe, expect, it } from 'vitest'
 import { AVOID_MS } from '../../protocol/connections/backoff.ts'
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
+import { FAILING_MS_MAX } from '../../protocol/connections/topology/occupant.ts'
 import {
   OWN_RANDOM_LINKS,
   PER_NETWORK_LIMIT_MIN,
 } from '../../protocol/connections/topology/slots.ts'
-import { FAILING_MS_MAX } from '../../protocol/connections/topology/occupant.ts'
 import { OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000

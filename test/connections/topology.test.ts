@@ -2,12 +2,12 @@
 
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
+import { computeScore } from '../../protocol/connections/topology/occupant.ts'
 import {
   SERVER_DEGREE,
   ShapeChoice,
   SUPER_DEGREE_MAX,
 } from '../../protocol/connections/topology/slots.ts'
-import { computeScore } from '../../protocol/connections/topology/occupant.ts'
 import { CELLS, OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000

@@ -5,7 +5,7 @@ import { CID } from 'multiformats/cid'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import { type Region, REGIONS } from '../../protocol/core/edge/regions.ts'
+import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
 import { isPeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
@@ -21,9 +21,9 @@ import {
 } from '../../protocol/dht/records/provider-list.ts'
 import {
   encodeValue,
-  readValue,
   RECORD_BYTES_MAX,
   RECORD_TYPE,
+  readValue,
 } from '../../protocol/dht/records/record.ts'
 import {
   BLAKE3,

@@ -5,9 +5,9 @@
 import { PathMonitor } from '../../../protocol/connections/paths/path-monitor.ts'
 import {
   fastestServer,
-  parseProfile,
   type PerServer,
   type Profile,
+  parseProfile,
   serversToTime,
   skipReason,
 } from '../../../protocol/connections/paths/profile.ts'
@@ -66,7 +66,10 @@ export class ProfileExchange implements NegotiationObserver {
       return { direct: negotiation.usesTurn ? turnCents : 0, relay: mayRelay ? RELAY_CENTS : NEVER }
     }
 
-    return new PathMonitor(direct, { prices, repeatsDatagrams: () => this.#probes.repeatsDatagrams })
+    return new PathMonitor(direct, {
+      prices,
+      repeatsDatagrams: () => this.#probes.repeatsDatagrams,
+    })
   }
 
   onEvent(event: AttemptOutcome | 'turn' | 'closed'): void {

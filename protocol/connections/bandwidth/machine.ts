@@ -421,9 +421,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return false
     }
 
+    const { forwardingBucket } = this.#getOrAddPeer(peer)
     const { forwardKbps, peerForwardKbps } = this.#config.settings
     this.#forwardingTotal.take(bytes, forwardKbps, nowMs)
-    this.#getOrAddPeer(peer).forwardingBucket.take(bytes, peerForwardKbps * this.#peerForwardFactor, nowMs)
+    forwardingBucket.take(bytes, peerForwardKbps * this.#peerForwardFactor, nowMs)
     this.#forwardedBytes += bytes
 
     return true

@@ -3,7 +3,7 @@
 // divided among the shares by weighted fair queueing.
 
 import { PriorityQueue } from '../../core/base/priority-queue.ts'
-import { type Share, SHARES } from '../../core/base/traffic.ts'
+import { SHARES, type Share } from '../../core/base/traffic.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'

@@ -6,7 +6,7 @@ import type { PathName } from '../../core/base/traffic.ts'
 import type { DirectWatch } from '../../core/link/direct-watch.ts'
 import type { Part, PartOf } from '../../core/link/frames.ts'
 import { type LinkObserver, TICKS_PER_MS, toTicks } from '../../core/link/machine.ts'
-import { PathChoice, type PathPrices, PATHS, RETRANSMITTED_MS } from './path-choice.ts'
+import { PATHS, PathChoice, type PathPrices, RETRANSMITTED_MS } from './path-choice.ts'
 
 /** Approximate number of pongs over which the loss is averaged. */
 const AVERAGED_PONGS = 32

@@ -7,7 +7,7 @@
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { clusterByRoundTrip } from '../clustering.ts'
-import { parseEndpointKey, type Placement } from '../frames.ts'
+import { type Placement, parseEndpointKey } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { estimateMs } from './coordinates.ts'
 import type { OverlayMember, Role, Shape } from './types.ts'

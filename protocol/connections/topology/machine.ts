@@ -27,8 +27,8 @@ import {
   findLeastUseful,
   findSurplus,
   ShapeChoice,
-  shouldAccept,
   Slots,
+  shouldAccept,
   wantsLink,
 } from './slots.ts'
 import type {

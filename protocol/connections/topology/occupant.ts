@@ -38,6 +38,7 @@ export interface LinkPurpose {
   readonly replaces?: string | undefined
 }
 
+/** machine.ts describes the states. */
 type State = 'connecting' | 'grafting' | 'accepted'
 
 export class Occupant {

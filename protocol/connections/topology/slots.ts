@@ -314,11 +314,7 @@ interface LinkLimits extends ForwarderLimits {
   readonly totalMax: number
 }
 
-function limitsFor(
-  self: OverlayMember,
-  role: Role,
-  settings: ConnectionSettings,
-): LinkLimits {
+function limitsFor(self: OverlayMember, role: Role, settings: ConnectionSettings): LinkLimits {
   const limits = self.isServer ? serverLimits(settings) : browserLimits(self, role, settings)
 
   const ordinaryTotalMax = DEGREE_MAX + LIGHT_LINKS_MAX

@@ -84,7 +84,12 @@ export class MeshNode implements Machine<MeshInput, MeshEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const timed = [this.#state.links, this.#router, this.#republisher, ...this.#originByLookup.keys()]
+    const timed = [
+      this.#state.links,
+      this.#router,
+      this.#republisher,
+      ...this.#originByLookup.keys(),
+    ]
     const atMs = Math.min(...timed.map(({ wakeAtMs }) => wakeAtMs))
 
     return atMs === NEVER ? undefined : atMs

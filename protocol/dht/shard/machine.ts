@@ -520,9 +520,7 @@ export class ShardMachine<Origin, Child>
   }
 }
 
-function createPendingCall<Origin, Child>(
-  call: Call<Origin, Child>,
-): PendingCall<Origin, Child> {
+function createPendingCall<Origin, Child>(call: Call<Origin, Child>): PendingCall<Origin, Child> {
   return { call, inherited: new Map(), askedLookups: [], queryCount: 0 }
 }
 

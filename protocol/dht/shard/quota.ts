@@ -14,7 +14,7 @@
 
 import { toMapKey } from '../../core/base/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
-import { type Region, REGIONS } from '../../core/edge/regions.ts'
+import { REGIONS, type Region } from '../../core/edge/regions.ts'
 import type { ShardConfig } from './config.ts'
 import type {
   DeletedRow,

@@ -21,8 +21,8 @@ import {
   type ServedRecord,
   type ShardLookup,
   type ShardStore,
-  type Slot,
   SLOTS_BY_KIND,
+  type Slot,
 } from './types.ts'
 
 /** The parent's answers to the lookups of one call, by `lookupId`. */

@@ -204,7 +204,11 @@ export class ShardSummary {
 
   /** Delays the next report, for longer after each unconfirmed one. */
   postponeReport(nowMs: number): void {
-    const delayMs = backoffMs(this.#reportTries, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
+    const delayMs = backoffMs(
+      this.#reportTries,
+      SHARD_SPLIT_REPORT_BASE_MS,
+      SHARD_SPLIT_REPORT_MAX_MS,
+    )
     this.#reportTries++
     this.#nextReportAtMs = nowMs + delayMs
   }

@@ -6,15 +6,15 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
+import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import {
   ipnsKey,
   makeValue,
-  nameKey,
   type NewRecord,
+  nameKey,
   signRecord,
   verifyRecord,
 } from '../../../protocol/dht/crypto/record-signature.ts'
-import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import { DHT_CLOCK_SKEW_MS } from '../../../protocol/dht/limits.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../../protocol/dht/records/layout.ts'

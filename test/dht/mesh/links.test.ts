@@ -2,13 +2,13 @@
 // which are pinged, and which new links the node requests from its host.
 
 import { beforeEach, describe, expect, it } from 'vitest'
+import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
+import { encodeMesh, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.ts'
 import {
   MESH_BUCKET_MAX,
   MESH_PING_TIMEOUT_MS,
   MESH_REFRESH_MS,
 } from '../../../protocol/dht/mesh/routing-table.ts'
-import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
-import { encodeMesh, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.ts'
 import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
 import { Random } from '../../sim/random.ts'
 import { nodeIdFromBits } from './small-mesh.ts'

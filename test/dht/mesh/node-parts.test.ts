@@ -10,12 +10,12 @@ import {
   MESH_HEDGE_MS_MIN,
   PathTimeout,
 } from '../../../protocol/dht/mesh/lookup.ts'
+import { MESH_REPUBLISH_MS, MeshRepublisher } from '../../../protocol/dht/mesh/machine.ts'
 import {
   MESH_HELD_BYTES_MAX,
   MESH_HELD_RECORDS_MAX,
   RecordStore,
 } from '../../../protocol/dht/mesh/record-store.ts'
-import { MESH_REPUBLISH_MS, MeshRepublisher } from '../../../protocol/dht/mesh/machine.ts'
 
 import {
   MESH_BUCKET_MAX,

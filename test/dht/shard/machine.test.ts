@@ -2,9 +2,9 @@
 // properties.test.ts tests them together in random order.
 
 import { describe, expect, it } from 'vitest'
-import { createAddressTag } from '../../../protocol/dht/shard/quota.ts'
 import { SHARD_SWEEP_PAUSE_MS } from '../../../protocol/dht/shard/expiry.ts'
 import { SHARD_HELD_REQUESTS_MAX, SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
+import { createAddressTag } from '../../../protocol/dht/shard/quota.ts'
 import { SHARD_FULL_RETRY_MS } from '../../../protocol/dht/shard/requests.ts'
 import type { ShardAnswer, StoredRecord, Verified } from '../../../protocol/dht/types.ts'
 import {

@@ -34,9 +34,9 @@ import {
   childPrefix,
   type DiscoveryMember,
   DiscoveryRoomView,
-  randomPrefixInBucket,
-  type RoomPrefix,
   ROOT_PREFIX,
+  type RoomPrefix,
+  randomPrefixInBucket,
   shorterPrefixInBucket,
 } from './rooms.ts'
 
@@ -218,8 +218,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #connectToNearest(neighbourhood: DiscoveryRoomView): void {
     let reachableCount = 0
     for (const { peer } of neighbourhood.residentsByDistance) {
-      const isUnreachable =
-        !this.#linkedPeers.has(peer) && this.#isBackingOff(peer)
+      const isUnreachable = !this.#linkedPeers.has(peer) && this.#isBackingOff(peer)
       if (isUnreachable) {
         continue
       }
@@ -462,8 +461,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #connectToBucket(room: DiscoveryRoomView, bucket: number): boolean {
     const { self, random } = this.#config
     const candidates = room.members.filter(
-      ({ peer, node }) =>
-        sharedBits(self, node) === bucket && !this.#isBackingOff(peer),
+      ({ peer, node }) => sharedBits(self, node) === bucket && !this.#isBackingOff(peer),
     )
     const chosen = pickOne(candidates, random)
 

@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import {
-  leastUsefulPeer,
   type LinkedNode,
+  leastUsefulPeer,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { nodeIdFromBits } from '../small-mesh.ts'
 

@@ -5,8 +5,8 @@
 import { DropCounts } from '../../../../protocol/core/base/drops.ts'
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
-  leastUsefulPeer,
   type LinkedNode,
+  leastUsefulPeer,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'
 import {
