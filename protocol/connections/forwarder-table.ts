@@ -391,8 +391,8 @@ const ROOM_REQUEST_RATE = { perSecond: 1, burst: 2 }
 const OVERLAY_REQUEST_RATE = { perSecond: 2, burst: 8 }
 
 /**
- * Each request is signed, so checking it is expensive, and its forwarder could also keep it and send
- * it again later. This applies to the circuits of overlays too.
+ * Each request is signed, so checking it is expensive, and its forwarder could also keep it and
+ * send it again later. This applies to the circuits of overlays too.
  */
 export class RequestGuard {
   readonly #limiter = new KeyedRateLimiter(PEERS_MAX)

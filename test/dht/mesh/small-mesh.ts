@@ -56,7 +56,7 @@ const PENDING_WORK: Resources = [
       { '#pending': ['#transmissions', '#awaitedAnswers', '#forwardedCounts'] },
     ],
   },
-  { '#lookups': ['#originByLookup'] },
+  '#originByLookup',
 ]
 
 export class SmallMesh {

@@ -191,11 +191,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
 /** No shard may still count a request as waiting for its parent. */
 function expectNothingHeld(world: World): void {
   for (const prefix of world.prefixes) {
-    expectReleased(
-      world.machine(prefix),
-      [{ '#heldCalls': ['#callByToken', '#requestCount'] }],
-      `shard ${prefix}`,
-    )
+    expectReleased(world.machine(prefix), ['#heldCalls', '#heldRequestCount'], `shard ${prefix}`)
   }
 }
 
