@@ -194,7 +194,7 @@ async function queryDhtUntilTimeout(registered: readonly string[]) {
     },
   })
 
-  const connector = { publicIp: { refresh() {} }, addresses: [] }
+  const connector = { refreshPublicIp() {}, addresses: [] }
   return dhtSource(waypost, connector as never, 'tag').find({ signal: timeout.signal })
 }
 
