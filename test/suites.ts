@@ -22,7 +22,7 @@ const EXPENSIVE = [
   'attachments/transfers.sim',
   'compat/y-websocket/memory',
   'compute/averaging.sim',
-  'connections/{limits.sim,topology}',
+  'connections/{limits.sim,overlay/topology}',
   'contract/{documents/durability,documents/readiness,mail/devices,mail/outcomes}.sim',
   'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
   'core/load-balancing/strategies.sim',
@@ -68,8 +68,8 @@ const STANDARD = [
   // Stored data must not be lost, repeated or forged.
   'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
   'documents/recovery.client',
-  'dht/{http,shard-store}.edge',
-  'dht/{block-server,block-store}.client',
+  'dht/edge/{http,shard-store}.edge',
+  'dht/content/{block-server,block-store}.client',
 
   // The remaining features.
   'admin/{blacklist/blacklist,drain/drain,protection/protection,recovery/storage}.edge',
@@ -121,7 +121,7 @@ const INTEGRATION = [
   'attachments/attachments.client',
   'core/api/{compression,invalid-arguments,partysocket,passwords,room-cryptography}.client',
   'core/identity/{identity-secret,storage,tab-lock}.client',
-  'dht/{balancer,content}.client',
+  'dht/{balancer,content/content}.client',
   'dht/mesh/departure.client',
   'documents/{attachment-attacks,log-and-storage}.client',
   'mail/delivery/{ageing,guarantees,mailbox-requests}.client',

@@ -2,7 +2,7 @@
 // Ada's connection is limited to 2 Mbit/s and has a 500 ms buffer.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
-import { shapeAdasLine } from '../connections/slow-line.ts'
+import { shapeAdasLine } from '../connections/bandwidth/slow-line.ts'
 import { edge, type Lab } from '../nat/lab.ts'
 import { allDirect, allMet, openComputeIn } from './pages.ts'
 

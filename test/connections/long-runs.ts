@@ -3,7 +3,7 @@
 
 import { behind } from '../nat/long-runs.ts'
 import type { LongRuns } from '../support/long-run.ts'
-import { besideFile, SLOW_LINE_NATS } from './slow-line.ts'
+import { besideFile, SLOW_LINE_NATS } from './bandwidth/slow-line.ts'
 
 export const runs: LongRuns = {
   game: behind(SLOW_LINE_NATS, besideFile('game')),

@@ -2,15 +2,15 @@
 // and never returned as data, and content must still arrive as long as one honest peer has it.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { BLOCK_CHUNK_BYTES } from '../../client/dht/unixfs.ts'
+import { BLOCK_CHUNK_BYTES } from '../../client/dht/content/unixfs.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/block-exchange/machine.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { type DhtPeer, openPeer, openPeers } from './clients.ts'
-import { liar, wrongBlock } from './hostile-provider.ts'
-import { noise, same } from './random-content.ts'
+import { liar, wrongBlock } from './content/hostile-provider.ts'
+import { noise, same } from './content/random-content.ts'
 
 let edge: LocalEdge
 

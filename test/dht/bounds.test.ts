@@ -33,7 +33,7 @@ import {
 } from '../../protocol/dht/records/signed-record.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 import { hex } from '../core/crypto/golden.ts'
-import { filled, headOf, signedOf, TERMS } from './layouts.ts'
+import { filled, headOf, signedOf, TERMS } from './records/layouts.ts'
 
 describe('record limits', () => {
   it('let the largest value fit in one message together with its request', () => {

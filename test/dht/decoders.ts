@@ -1,8 +1,8 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
+import { readNode } from '../../client/dht/content/unixfs.ts'
 import { HELLO, MEMBER_METADATA } from '../../client/dht/mesh/node-id.ts'
-import { readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { createAnswerReader, createWantReader } from '../../protocol/dht/block-exchange/frames.ts'
 import { tryDecodeMesh } from '../../protocol/dht/mesh/messages.ts'
@@ -45,7 +45,7 @@ export const decoders: Decoders = {
   'protocol/dht/records/record.ts': { readValue, readIpns, readRecord },
   'protocol/dht/records/signed-record.ts': { readSignedRecord },
   'client/dht/mesh/node-id.ts': { hello: ofCodec(HELLO), presence: ofCodec(MEMBER_METADATA) },
-  'client/dht/unixfs.ts': {
+  'client/dht/content/unixfs.ts': {
     readNode: rejectingWith((error) => error instanceof WaypostError, readNode),
   },
 }

@@ -5,8 +5,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { PageClient } from '../support/page-client.ts'
-import { liar, wrongBlock } from './hostile-provider.ts'
-import { FILE_BYTES, getFile, putFile, waitForProgress } from './provided-file.ts'
+import { liar, wrongBlock } from './content/hostile-provider.ts'
+import { FILE_BYTES, getFile, putFile, waitForProgress } from './content/provided-file.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -8,7 +8,7 @@ import { blake3 } from '@noble/hashes/blake3.js'
 import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import { createCid, RAW } from '../../client/dht/cids.ts'
+import { createCid, RAW } from '../../client/dht/content/cids.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -18,7 +18,7 @@ import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { type DhtPeer, openPeer, openPeers } from './clients.ts'
-import { noise, same } from './random-content.ts'
+import { noise, same } from './content/random-content.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
 let edge: LocalEdge

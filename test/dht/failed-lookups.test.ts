@@ -2,7 +2,7 @@
 
 import { expect, it, vi } from 'vitest'
 import { RoomBalancer } from '../../client/dht/balancer.ts'
-import { Download, Semaphore } from '../../client/dht/download.ts'
+import { Download, Semaphore } from '../../client/dht/content/download.ts'
 
 it("reports a balancer's failed lookup, and does not claim that nobody is capable", async () => {
   const balancer = new RoomBalancer({

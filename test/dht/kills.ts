@@ -8,7 +8,7 @@ import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { sleep } from '../mail/traffic/transport.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { seeded } from '../support/seeded-random.ts'
-import { keyOf } from './sample-records.ts'
+import { keyOf } from './records/sample-records.ts'
 import type { Order, Outcome } from './shard-edge/commands.ts'
 
 export interface ShardKillTerms {

@@ -2,7 +2,7 @@
 // advance by days without running other timers.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { ContentProvider } from '../../client/dht/content-provider.ts'
+import { ContentProvider } from '../../client/dht/content/content-provider.ts'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'
 import { deviceClock } from '../support/device-clock.ts'
 

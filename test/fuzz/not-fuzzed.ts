@@ -42,7 +42,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'client/agreement/member-store.ts',
     'client/core/identity/device-session.ts',
     'client/core/identity/identity-row.ts',
-    'client/dht/block-store.ts',
+    'client/dht/content/block-store.ts',
     'client/dht/sequence-store.ts',
     'client/mail/mailboxes/mailboxes.ts',
     'client/mail/keys/prekeys.ts',

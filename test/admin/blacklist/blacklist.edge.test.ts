@@ -22,7 +22,12 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { deployedWith, roomObject } from '../../core/signaling-room/rooms.edge.ts'
-import { fetchEdge, newPeer as newIdentity, putValue, randomBytes } from '../../dht/http.edge.ts'
+import {
+  fetchEdge,
+  newPeer as newIdentity,
+  putValue,
+  randomBytes,
+} from '../../dht/edge/http.edge.ts'
 import { MailSocket } from '../../mail/edge/socket.edge.ts'
 import { newOwner } from '../../mail/support/participants.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../support/edge/admin.ts'

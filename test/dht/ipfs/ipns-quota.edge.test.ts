@@ -9,7 +9,7 @@ import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
 import { newAddress, requestRoute } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
-import { cidText, randomBytes, suite } from '../http.edge.ts'
+import { cidText, randomBytes, suite } from '../edge/http.edge.ts'
 
 /**
  * Creates an IPNS name that falls in shard 0000, and returns a function that publishes the name.

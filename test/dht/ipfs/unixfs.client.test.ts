@@ -5,10 +5,10 @@ import { fixedSize } from 'ipfs-unixfs-importer/chunker'
 import { balanced } from 'ipfs-unixfs-importer/layout'
 import type { CID } from 'multiformats/cid'
 import { expect, it } from 'vitest'
-import { BLOCK_CHUNK_BYTES, buildFileTree, NODE_LINKS } from '../../../client/dht/unixfs.ts'
+import { BLOCK_CHUNK_BYTES, buildFileTree, NODE_LINKS } from '../../../client/dht/content/unixfs.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
-import { CONTENT_LENGTHS, noise } from '../random-content.ts'
+import { CONTENT_LENGTHS, noise } from '../content/random-content.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
 

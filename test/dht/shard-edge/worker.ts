@@ -4,7 +4,7 @@
 import { shardObjectName } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../../workers/dht/shard-client.ts'
-import { keyOf, peerOf, signedOf, valueRecord } from '../sample-records.ts'
+import { keyOf, peerOf, signedOf, valueRecord } from '../records/sample-records.ts'
 import type { Order, Orders, Outcome } from './commands.ts'
 
 export {

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { SHARD_SWEEP_PAUSE_MS } from '../../../protocol/dht/shard/expiry.ts'
-import { keyOf, peerOf, valueRecord } from '../sample-records.ts'
+import { keyOf, peerOf, valueRecord } from '../records/sample-records.ts'
 import { memoryDisks, World } from './simulation.ts'
 
 const ROOT = '0000'

@@ -15,7 +15,7 @@ import {
   providedOf,
   signedOf,
   valueRecord,
-} from '../sample-records.ts'
+} from '../records/sample-records.ts'
 import { Caller, memoryDisks, World } from './simulation.ts'
 
 const ROOT = '0000'

@@ -14,7 +14,7 @@ import {
 import { nearestKeys } from '../../../protocol/dht/shard/nearest-keys.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 import { cases } from '../../support/cases.ts'
-import { keyOf } from '../sample-records.ts'
+import { keyOf } from '../records/sample-records.ts'
 
 function scanOf(keys: readonly Key[]) {
   const sorted = [...keys].sort(compareBytes)

@@ -14,7 +14,7 @@ import {
   providedOf,
   signedOf,
   valueRecord,
-} from '../sample-records.ts'
+} from '../records/sample-records.ts'
 import { Model } from './model.ts'
 import { Caller, type Disks, World } from './simulation.ts'
 

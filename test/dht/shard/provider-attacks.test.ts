@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { SHARD_PROVIDERS_MAX } from '../../../protocol/dht/shard/requests.ts'
-import { headOf, keyOf, peerOf, providedOf } from '../sample-records.ts'
+import { headOf, keyOf, peerOf, providedOf } from '../records/sample-records.ts'
 import { World } from './simulation.ts'
 
 const ROOT = '0000'

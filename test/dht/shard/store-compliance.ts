@@ -10,7 +10,7 @@ import type {
   SweepCursor,
 } from '../../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../../protocol/dht/shard/types.ts'
-import { keyOf, noise, peerOf } from '../sample-records.ts'
+import { keyOf, noise, peerOf } from '../records/sample-records.ts'
 
 export interface StoreFixture {
   readonly store: ShardStore

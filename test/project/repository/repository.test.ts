@@ -105,7 +105,7 @@ describe('the dependencies', () => {
 
     expect(new Set(importers)).toEqual(
       new Set([
-        'client/dht/unixfs.ts',
+        'client/dht/content/unixfs.ts',
         'protocol/dht/crypto/blake3.ts',
         'protocol/core/crypto/hybrid-kem.ts',
         'protocol/core/crypto/noble.ts',

@@ -8,7 +8,7 @@ export { getClient } from '../../../../client/core/client.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
 export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
-export { BlockFetcher } from '../../../../client/dht/block-fetcher.ts'
+export { BlockFetcher } from '../../../../client/dht/content/block-fetcher.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
 export {
   deriveMemberAccess,
