@@ -8,7 +8,7 @@ import {
   pickWeighted,
   type Strategy,
   type Target,
-} from '../../protocol/dht/balancing-strategies.ts'
+} from '../../protocol/dht/balancer.ts'
 
 export const STRATEGIES = { ...PRODUCT_STRATEGIES, 'power-of-two': powerOfTwo }
 

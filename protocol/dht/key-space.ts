@@ -1,6 +1,4 @@
-// Key arithmetic for the DHT: prefixes (written as strings of zeros and ones), XOR distances, and
-// the names of shards. A *shard* is the Durable Object that stores the keys with one prefix. When
-// it splits, its two children have prefixes that are one bit longer.
+// Key arithmetic for the DHT: prefixes, XOR distances, and the names of shards.
 
 import { isNetworkName } from '../core/base/names.ts'
 import { isRegion, type Region } from '../core/edge/regions.ts'
@@ -62,7 +60,7 @@ export function parseShardName(name: string | null | undefined): ShardAddress | 
   return path.length === 2 && isRegion(region) ? { network, region, prefix } : undefined
 }
 
-export function isPrefix(text: string): boolean {
+function isPrefix(text: string): boolean {
   return text.length >= SHARD_ROOT_BITS && text.length <= SHARD_BITS_MAX && /^[01]*$/.test(text)
 }
 

@@ -1,6 +1,6 @@
 // An in-memory LRU cache of DHT records, so that popular keys do not have to be read repeatedly
-// from the Durable Objects (*shards*) that store them. Values are immutable and stay until they
-// expire. Signed records can be replaced, so they are cached for only a few seconds.
+// from their shards. Values are immutable and stay until they expire. Signed records can be
+// replaced, so they are cached for only a few seconds.
 
 import { toMapKey } from '../core/base/encoding.ts'
 import { VALUE_TAG } from './records/record.ts'
@@ -23,7 +23,7 @@ export function toCacheKey(
 }
 
 /** Returns all cache keys of a DHT key. */
-export function allCacheKeys(network: string, key: Key): readonly string[] {
+function allCacheKeys(network: string, key: Key): readonly string[] {
   return RECORD_TYPES.map((type) => toCacheKey(network, { key, of: type }))
 }
 

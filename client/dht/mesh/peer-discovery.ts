@@ -1,21 +1,17 @@
-// Finds other nodes of the DHT's peer-to-peer mesh, on behalf of mesh.ts. Nodes meet in hidden
-// rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to join, and which
-// of their members to stay connected to. This file carries that out.
-//
-// Each room is identified by the prefix that the node ids of its members share. A crowded room
-// splits in two, and a few members stay behind as *markers* to tell new arrivals so.
-//
-// The client's connection pool opens a link, and keeps it open, while we *hold* it through our
-// `Holder`. A connected peer becomes a *neighbour* once it has sent its `hello`.
+// Finds other nodes of the mesh on behalf of mesh.ts. The discovery machine
+// (protocol/dht/mesh/discovery) decides which hidden rooms to join, and which of their members to
+// stay connected to. This file carries that out, and holds the links in the connection pool.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
-import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
-import { toRoomName } from '../../../protocol/dht/mesh/discovery/room-names.ts'
-import type { RoomPrefix } from '../../../protocol/dht/mesh/discovery/room-view.ts'
-import type { DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+} from '../../../protocol/dht/mesh/discovery/machine.ts'
+import { type RoomPrefix, toRoomName } from '../../../protocol/dht/mesh/discovery/rooms.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
 import {
   type Endpoint,

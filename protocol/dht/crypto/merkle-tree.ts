@@ -1,5 +1,4 @@
-// The Merkle tree that lets one signature cover all keys of a provider list, in which a peer
-// declares the content that it can supply. The tree follows RFC 6962.
+// The Merkle tree that lets one signature cover all keys of a provider list. It follows RFC 6962.
 //
 // Leaves and inner nodes are hashed with different prefixes, so a node cannot be passed off as a
 // leaf. If a level has an odd number of nodes, the last one moves up unchanged. The verifier must
@@ -24,7 +23,7 @@ const view = new DataView(input.buffer)
 const state = new Int32Array(HASH_BYTES / 4)
 let sha256: Sha256Block | undefined
 
-export interface MerkleTree {
+interface MerkleTree {
   readonly root: Uint8Array
   /** Returns the concatenated siblings of a leaf and of its ancestors, from the leaf up. */
   path(index: number): Uint8Array

@@ -6,10 +6,10 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
-import { makeValue } from '../../../protocol/dht/crypto/digest.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import {
   ipnsKey,
+  makeValue,
   type NewRecord,
   nameKey,
   signRecord,

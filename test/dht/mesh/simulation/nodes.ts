@@ -7,7 +7,7 @@ import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
   type LinkedNode,
   leastUsefulPeer,
-} from '../../../../protocol/dht/mesh/discovery/link-eviction.ts'
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'
 import {
   encodeMesh,
