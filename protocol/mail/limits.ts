@@ -9,8 +9,9 @@ import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 export const MAIL_RETRY_BASE_MS = 1_000
 export const MAIL_RETRY_MAX_MS = 5 * MINUTE_MS
 /**
- * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes.
- * Sending a larger one fails with `too-large`, so use a stream for such data.
+ * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes,
+ * even as a copy for `copyToSelf`, which also names the recipient. Sending a larger one fails with
+ * `too-large`, so use a stream for such data.
  */
 export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
 /** A part of this size fits in the largest envelope, even with an introduction. */

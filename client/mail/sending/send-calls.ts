@@ -271,7 +271,10 @@ export class SendCalls {
       }
     })
 
-    this.dispatch({ kind: 'mailCopy', message: summarize(copy) })
+    // The copy is a little larger than the message, because it names the recipient. The size limit
+    // leaves room for that, so every message that can be mailed can also be copied.
+    const message = { ...summarize(copy), bytes: original.data.length }
+    this.dispatch({ kind: 'mailCopy', message })
   }
 
   // ---- the machine's effects --------------------------------------------------------------------

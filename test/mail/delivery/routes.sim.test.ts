@@ -1,6 +1,7 @@
 // Tests whether a message to a connected peer is mailed or takes the link, with whole clients.
 
 import { expect, it } from 'vitest'
+import { MAIL_MESSAGE_BYTES_MAX } from '../../../protocol/mail/limits.ts'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
 import { SECOND, startTeam, type TabOptions } from '../../sim/clients/team.ts'
 
@@ -53,4 +54,27 @@ it('shows the message of a peer without mail in all tabs', async () => {
   await team.advance(SECOND)
 
   expect([ada.messages, otherTab.messages]).toEqual([['hello'], ['hello']])
+})
+
+it("copies the largest message that can be mailed to the sender's other device", async () => {
+  const team = await startTeam()
+  const laptop = await openCorrespondent(team.device('ada'))
+  const phone = await openCorrespondent(team.device('ada', 'phone'))
+  const bob = await openCorrespondent(team.device('bob'))
+
+  // The limit applies to the encoded message, so we search for the longest text that fits.
+  const send = (length: number) =>
+    laptop.send('x'.repeat(length), { to: bob.id, copyToSelf: true }).then(
+      () => 'sent',
+      ({ code }) => code,
+    )
+  let length = MAIL_MESSAGE_BYTES_MAX
+  while ((await send(length)) === 'too-large') {
+    length -= 1
+  }
+
+  await team.advance(30 * SECOND)
+
+  const lengths = [bob, phone].map(({ messages }) => messages.map((text) => String(text).length))
+  expect(lengths).toEqual([[length], [length]])
 })
