@@ -1,6 +1,11 @@
-// What the parts of mail share: those that run in every tab, and those that run in the leader.
+// What the parts of mail share: the contexts of those that run in every tab and of those that run
+// in the leader, and a few helpers.
 
+import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue, sharePending, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { RouterPort } from '../core/internals.ts'
 import type { Users } from '../users/index.ts'
@@ -8,9 +13,7 @@ import type { MailState } from './keys/state.ts'
 import type { Mailboxes } from './mailboxes/mailboxes.ts'
 import type { DeviceLists } from './sending/device-lists.ts'
 import type { EnvelopeWriter } from './sending/envelope-writer.ts'
-import type { MailTabs } from './tabs/channel.ts'
-import type { FromLeader, ToLeader } from './tabs/messages.ts'
-import type { UserLookups } from './user-lookups.ts'
+import type { FromLeader, MailTabs, ToLeader } from './tabs/channel.ts'
 
 interface CommonContext {
   readonly host: FeatureHost
@@ -48,4 +51,114 @@ export interface LeaderContext extends CommonContext {
    * closing client wait for it.
    */
   startAfterCommit(request: () => Promise<unknown>): void
+}
+
+/**
+ * True if this client is the backend, which only sends. It refuses all incoming mail, because
+ * unread messages would fill its inbox and block the acknowledgements that it depends on. It has no
+ * receipt listeners either, so its receipts are not stored.
+ */
+export function isSendOnly(users: Users): boolean {
+  return users.userId === SERVER_USER_ID
+}
+
+// ---- looking up users ---------------------------------------------------------------------------
+
+/**
+ * How long a receipt waits for its user to be looked up. This is long enough for a slow lookup to
+ * fall back on the user's pin.
+ */
+const USER_ID_WAIT_MS = 3_000
+
+/**
+ * Translates between users and peer ids. Concurrent calls for the same user or peer share one
+ * promise, so the messages that wait for a lookup continue in their original order, and never wait
+ * for the lookup of somebody else.
+ */
+export class UserLookups {
+  readonly #host: FeatureHost
+  readonly #users: Users
+  readonly #pendingRecords = new Map<string, Promise<UserRecord>>()
+  /** A lookup that bypasses the cache must not share the promise of one that may use it. */
+  readonly #pendingFreshRecords = new Map<string, Promise<UserRecord>>()
+  readonly #pendingUserIds = new Map<PeerId, Promise<string | undefined>>()
+
+  constructor(host: FeatureHost, users: Users) {
+    this.#host = host
+    this.#users = users
+  }
+
+  /**
+   * Rejects if the user is unknown or has a key that awaits approval, or if this device has never
+   * seen the user and cannot reach the directory.
+   */
+  find(userId: string, { bypassCache = false } = {}): Promise<UserRecord> {
+    const pending = bypassCache ? this.#pendingFreshRecords : this.#pendingRecords
+    return sharePending(pending, userId, () => this.#users.requireRecord(userId, { bypassCache }))
+  }
+
+  /**
+   * Resolves to a peer's user. It makes only one short attempt, because a receipt must be reported
+   * even while we are offline.
+   */
+  tryFindUserId(peer: PeerId): Promise<string | undefined> {
+    return sharePending(this.#pendingUserIds, peer, () => {
+      const lookup = this.#users
+        .findUserId(peer)
+        .catch(this.#host.report.failure("looking up a peer's user"))
+      return withDeadline(lookup, USER_ID_WAIT_MS, () => undefined)
+    })
+  }
+}
+
+/** True if a lookup that failed in this way may succeed later. */
+export function isTemporaryLookupError(error: unknown): boolean {
+  const codes = ['edge-unreachable', 'timeout', 'quota', 'rate-limited']
+  return error instanceof WaypostError && codes.includes(error.code)
+}
+
+// ---- keeping order ------------------------------------------------------------------------------
+
+/** Runs tasks one at a time for each key, so that a slow peer holds up only its own messages. */
+export class OrderedTasks {
+  readonly #queues = new Map<string, SerialQueue>()
+
+  async run<Result>(key: string, task: () => Promise<Result>): Promise<Result> {
+    const queue = this.#queues.get(key) ?? new SerialQueue()
+    this.#queues.set(key, queue)
+
+    try {
+      return await queue.run(task)
+    } finally {
+      if (queue.size === 0) {
+        this.#queues.delete(key)
+      }
+    }
+  }
+
+  /** Resolves once the tasks that have been added so far, for any key, have settled. */
+  settled(): Promise<unknown> {
+    return Promise.all([...this.#queues.values()].map((queue) => queue.settled()))
+  }
+}
+
+// ---- naming devices -----------------------------------------------------------------------------
+
+/**
+ * Identifies one device of a peer as `<peer>.<device>`, or as just `<peer>` if the peer has no
+ * device id. A device id is random, and is formatted like a PeerId.
+ */
+export type DeviceAddress = string
+
+/** For a peer without a device id, pass the peer's own id as `device`. */
+export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
+  return device === peer ? peer : `${peer}.${device}`
+}
+
+export function splitAddress(address: DeviceAddress): {
+  readonly peer: PeerId
+  readonly device: PeerId
+} {
+  const [peer, device = peer] = address.split('.') as [PeerId, PeerId?]
+  return { peer, device }
 }

@@ -34,11 +34,8 @@ import type { Mail } from './mail.ts'
 /** Mail gets at least this long to start, so that a message with a short timeout is still sent. */
 const START_WAIT_MIN_MS = 1_000
 
-/**
- * Resolves to undefined if the client has closed meanwhile. `onSent` gets the id of each message
- * that has left this device.
- */
-type StartMail = (channels: RouterPort, onSent: (id: string) => void) => Promise<Mail | undefined>
+/** Resolves to undefined if the client has closed meanwhile. */
+type StartMail = (channels: RouterPort) => Promise<Mail | undefined>
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
 
@@ -52,7 +49,7 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  const router = new ChannelRouter(host, (channels, onSent) => startMail(host, channels, onSent))
+  const router = new ChannelRouter(host, (channels) => startMail(host, channels))
 
   answerProbes(host)
 
@@ -81,7 +78,7 @@ export function open(waypost: Waypost): void {
 }
 
 /**
- * Tells the peers who ask that this tab runs mail (peer-probes.ts). This must begin before the rest
+ * Tells the peers who ask that this tab runs mail (send-calls.ts). This must begin before the rest
  * of mail has loaded, or the client would meanwhile answer that it does not.
  */
 function answerProbes({ peers, report }: FeatureHost): void {
@@ -102,15 +99,8 @@ function answerProbes({ peers, report }: FeatureHost): void {
   })
 }
 
-/**
- * Loads the rest of mail, and connects it to the client's channels. `onSent` gets the id of each
- * message that has left this device. Resolves to undefined if the client has closed meanwhile.
- */
-async function startMail(
-  host: FeatureHost,
-  channels: RouterPort,
-  onSent: (id: string) => void,
-): Promise<Mail | undefined> {
+/** Loads the rest of mail, and connects it to the client's channels. */
+async function startMail(host: FeatureHost, channels: RouterPort): Promise<Mail | undefined> {
   const users = getUsers(host.waypost)
 
   // `users.ready` rejects if the edge refuses this device, which must then not open a mailbox.
@@ -121,7 +111,7 @@ async function startMail(
     return undefined
   }
 
-  const mail = new code.Mail({ host, channels, users, device, onSent })
+  const mail = new code.Mail({ host, channels, users, device })
   const readStatus = () => mail.status
   host.report.status(readStatus) // This registers the function for `waypost.status()`.
   host.onClose(() => mail.close())
@@ -133,10 +123,9 @@ export class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
   /** All callers share one attempt, which is repeated only if it has failed. */
   readonly #ensureStarted: () => Promise<void>
-  readonly #sentListeners = new Set<(id: string) => void>()
   readonly #receiving = new SerialQueue()
-  /** The ids of the messages that were cancelled before mail had started. */
-  readonly #earlyCancellations = new Set<string>()
+  /** What mail's history has asked for before mail had started. */
+  readonly #earlyCalls: ((mail: Mail) => void)[] = []
   /** The core calls `install` before any other method. */
   #channels!: RouterPort
   #mail: Mail | undefined
@@ -148,13 +137,13 @@ export class ChannelRouter implements MessageRouter {
   constructor(host: FeatureHost, startMail: StartMail) {
     this.#host = host
     this.#ensureStarted = lazy(async () => {
-      this.#mail = await startMail(this.#channels, (id) => this.#emitSent(id))
+      this.#mail = await startMail(this.#channels)
 
-      for (const id of this.#earlyCancellations) {
-        this.#mail?.cancel(id)
+      for (const call of this.#earlyCalls.splice(0)) {
+        if (this.#mail !== undefined) {
+          call(this.#mail)
+        }
       }
-
-      this.#earlyCancellations.clear()
     })
   }
 
@@ -229,38 +218,6 @@ export class ChannelRouter implements MessageRouter {
     throw new WaypostError('peer-unreachable', message, { cause: this.#startError, hint })
   }
 
-  /**
-   * Calls the listener with the id of each message that has left this device, including earlier
-   * ones that are still in the outbox. It listens before it reads those from storage, so an id may
-   * come twice, but none is missed.
-   */
-  watchSent(listener: (id: string) => void, signal: AbortSignal): void {
-    this.#sentListeners.add(listener)
-    signal.addEventListener('abort', () => this.#sentListeners.delete(listener))
-
-    const replayEarlier = async () => {
-      const mail = await this.tryToStartMail()
-      const ids = (await mail?.readSentIds()) ?? []
-
-      if (!signal.aborted) {
-        for (const id of ids) {
-          listener(id)
-        }
-      }
-    }
-
-    replayEarlier().catch(this.#host.report.failure('reading the outbox'))
-  }
-
-  cancel(id: string): void {
-    if (this.#mail === undefined) {
-      this.#earlyCancellations.add(id)
-      void this.tryToStartMail()
-    } else {
-      this.#mail.cancel(id)
-    }
-  }
-
   receive(message: LinkedMessage, deliver: () => void): void {
     const receiving = this.#receiving.run(async () => {
       const mail = await this.tryToStartMail()
@@ -293,9 +250,24 @@ export class ChannelRouter implements MessageRouter {
     }
   }
 
-  #emitSent(id: string): void {
-    for (const listener of this.#sentListeners) {
-      listener(id)
+  // ---- for mail's history -----------------------------------------------------------------------
+
+  watchSent(listener: (id: string) => void, signal: AbortSignal): void {
+    this.#whenStarted((mail) => {
+      mail.watchSent(listener, signal).catch(this.#host.report.failure('reading the outbox'))
+    })
+  }
+
+  cancel(id: string): void {
+    this.#whenStarted((mail) => mail.cancel(id))
+  }
+
+  #whenStarted(call: (mail: Mail) => void): void {
+    if (this.#mail === undefined) {
+      this.#earlyCalls.push(call)
+      void this.tryToStartMail()
+    } else {
+      call(this.#mail)
     }
   }
 }

@@ -1,5 +1,5 @@
-// Stores an identity's roster, in the first of its mailboxes.
-// protocol/mail/mailbox/device-roster.ts has the rules. A removed device stays in the roster,
+// Stores an identity's device table, in the first of its mailboxes.
+// protocol/mail/mailbox/devices.ts has the rules. A removed device stays in the device table,
 // marked as removed, until a new device takes over its slot and its mailbox.
 //
 // Each removed device also has a tombstone, which keeps it from enrolling again. Tombstones have
@@ -10,17 +10,17 @@ import { MAIL_UNREADABLE_IDS_MAX } from '../../protocol/mail/limits.ts'
 import {
   type DeviceRemoval,
   type DeviceRequest,
-  type DeviceRoster,
-  EMPTY_ROSTER,
-  type Enrolment,
+  type DeviceTable,
+  EMPTY_DEVICE_TABLE,
   enrolDevice,
+  type Enrolment,
   markMailboxCleared,
   removeDevice,
+  type DeviceSummary,
   unremovedDevices,
-} from '../../protocol/mail/mailbox/device-roster.ts'
-import type { RosterSummary } from '../../protocol/mail/mailbox/devices.ts'
+} from '../../protocol/mail/mailbox/devices.ts'
 
-const ROSTER_KEY = 'roster'
+const TABLE_KEY = 'roster'
 const UNREADABLE_KEY = 'unreadable'
 const REMOVED_PREFIX = 'removed/'
 
@@ -44,13 +44,13 @@ export class DeviceRegistry {
     this.#kv = storage.kv
   }
 
-  get roster(): DeviceRoster {
-    return this.#kv.get<DeviceRoster>(ROSTER_KEY) ?? EMPTY_ROSTER
+  get table(): DeviceTable {
+    return this.#kv.get<DeviceTable>(TABLE_KEY) ?? EMPTY_DEVICE_TABLE
   }
 
   /** Everything that senders are told about the identity. */
-  get listing(): RosterSummary {
-    const { devices, removedAtMs } = this.roster
+  get listing(): DeviceSummary {
+    const { devices, removedAtMs } = this.table
     return { devices, removedAtMs, unreadable: this.#kv.get<string[]>(UNREADABLE_KEY) ?? [] }
   }
 
@@ -67,9 +67,9 @@ export class DeviceRegistry {
       return { kind: 'refused', reason: 'device-removed', needsWrite: false }
     }
 
-    const { roster } = this
-    const enrolment = enrolDevice(roster, request, Date.now())
-    const needsWrite = enrolment.kind !== 'refused' && enrolment.roster !== roster
+    const { table } = this
+    const enrolment = enrolDevice(table, request, Date.now())
+    const needsWrite = enrolment.kind !== 'refused' && enrolment.table !== table
 
     return { ...enrolment, needsWrite }
   }
@@ -77,7 +77,7 @@ export class DeviceRegistry {
   enrol(request: DeviceRequest): Enrolment {
     const enrolment = this.preview(request)
     if (enrolment.kind !== 'refused' && enrolment.needsWrite) {
-      this.#kv.put(ROSTER_KEY, enrolment.roster)
+      this.#kv.put(TABLE_KEY, enrolment.table)
       this.#kv.delete(REMOVED_PREFIX + request.id)
     }
 
@@ -89,22 +89,22 @@ export class DeviceRegistry {
    * Senders then leave mail for the next login, instead of concluding that there is no mailbox.
    */
   markSignedOut(): void {
-    const { roster } = this
-    if (roster.devices.length === 0) {
-      this.#kv.put(ROSTER_KEY, { ...roster, removedAtMs: LONG_AGO_MS })
+    const { table } = this
+    if (table.devices.length === 0) {
+      this.#kv.put(TABLE_KEY, { ...table, removedAtMs: LONG_AGO_MS })
     }
   }
 
   /** Records that a device's mailbox no longer holds the mail of the device that it replaced. */
   markCleared(id: string): void {
-    this.#kv.put(ROSTER_KEY, markMailboxCleared(this.roster, id))
+    this.#kv.put(TABLE_KEY, markMailboxCleared(this.table, id))
   }
 
   /** Removes a device and stores its tombstone. Returns its slot, if it had one. */
   remove(removal: DeviceRemoval): number | undefined {
     const { id, removedBy } = removal
-    const { roster } = this
-    const slot = roster.devices.findIndex((device) => device.id === id)
+    const { table } = this
+    const slot = table.devices.findIndex((device) => device.id === id)
     const key = REMOVED_PREFIX + id
 
     // A tombstone that outlives the mailbox must not be overwritten by one that does not, as would
@@ -112,10 +112,10 @@ export class DeviceRegistry {
     const hasLastingTombstone = this.#kv.get<Tombstone>(key)?.outlivesMailbox
     if (!hasLastingTombstone) {
       const outlivesMailbox = removedBy === 'user-on-other-device'
-      this.#kv.put<Tombstone>(key, { outlivesMailbox, loggedInAtMs: findLoginTime(roster, id) })
+      this.#kv.put<Tombstone>(key, { outlivesMailbox, loggedInAtMs: findLoginTime(table, id) })
     }
 
-    this.#kv.put(ROSTER_KEY, removeDevice(roster, removal, Date.now()))
+    this.#kv.put(TABLE_KEY, removeDevice(table, removal, Date.now()))
     return slot >= 0 ? slot : undefined
   }
 
@@ -134,8 +134,8 @@ export class DeviceRegistry {
 }
 
 /** Also finds a device that has lost its slot to another, because the user can still remove it. */
-function findLoginTime(roster: DeviceRoster, id: string): number | undefined {
-  return unremovedDevices(roster).find((device) => device.id === id)?.loggedInAtMs
+function findLoginTime(table: DeviceTable, id: string): number | undefined {
+  return unremovedDevices(table).find((device) => device.id === id)?.loggedInAtMs
 }
 
 /**

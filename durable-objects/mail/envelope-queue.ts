@@ -1,16 +1,27 @@
-// The envelopes of one mailbox, and their rows in SQLite. This file runs the mailbox machine
-// (protocol/mail/mailbox/machine.ts) for relay-mailbox.ts, which has verified and charged each put.
-// It also sends envelopes to the owner's socket, sets the alarm, and reports the metrics.
+// The envelopes of one mailbox, from their rows in SQLite to the owner's socket, of which there is
+// at most one. This file runs the mailbox machine (protocol/mail/mailbox/machine.ts) for
+// relay-mailbox.ts, which has verified and charged each put. It also sets the alarm, and reports
+// the metrics.
 
+import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
+import {
+  TOKEN_COST,
+  TOKENS_BURST,
+  TOKENS_PER_SECOND,
+} from '../../protocol/core/room/server/limits.ts'
+import { packMessages } from '../../protocol/core/wire/batch.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { REFUND_BYTES_MIN } from '../../protocol/mail/cost.ts'
-import { encodeMail } from '../../protocol/mail/frames.ts'
-import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
+import { encodeMail, type HelloFrame, tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
+import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
+import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/put-limits.ts'
 import type {
   Amount,
   Confirmation,
@@ -22,14 +33,28 @@ import type {
   Put,
   Refused,
   StoredEnvelope,
-  Window,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
+import type { Upgrade } from '../core/upgrade.ts'
+import { sendTo } from '../core/websocket.ts'
 import type { MailboxTables } from './tables.ts'
+
+/**
+ * The rate limit for the owner's frames, which is the same as in a room. It does not apply to
+ * acknowledgements that delete an envelope. A socket that exceeds the limit is closed with
+ * `flooding`.
+ */
+const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
+
+type OwnerRequest =
+  | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
+  /** The owner wants a new pass. */
+  | { readonly kind: 'renewPass' }
+  | { readonly kind: 'invalid'; readonly code: 'too-large' | 'malformed' | 'unexpected' }
 
 /** The attachment of the owner's socket. */
 export interface OwnerState {
@@ -47,7 +72,8 @@ interface MailboxParts {
   readonly alarm: Alarm
   readonly budget: Pick<Budget, 'release'>
   readonly reporter: MetricsReporter
-  sendToOwner(frames: readonly Uint8Array[]): void
+  /** Resolves to a frame with a new pass for the owner, if the mailbox has an owner. */
+  makePassFrame(): Promise<Uint8Array | undefined>
 }
 
 /** The effects that answer an input, which the queue passes on instead of performing them. */
@@ -77,8 +103,11 @@ export class EnvelopeQueue {
   /** The machine's count of stored and deleted envelopes at our last report of the metrics. */
   #reportedChanges = 0
 
+  readonly #sockets: LeasedSockets<OwnerState>
+
   constructor(parts: MailboxParts) {
     this.#parts = parts
+    this.#sockets = parts.sockets
   }
 
   /** How often a read or a write of the storage has failed. */
@@ -90,7 +119,7 @@ export class EnvelopeQueue {
 
   /** Nothing is awaited between the writes, so the platform commits them together. */
   storeUntilRefused(puts: readonly Put[]): StoringResult {
-    this.#parts.sockets.closeExpired()
+    this.#sockets.closeExpired()
 
     const stored: Confirmation[] = []
     const newPuts: Put[] = []
@@ -174,23 +203,7 @@ export class EnvelopeQueue {
     return this.#loadMachine().gauges(Date.now())
   }
 
-  // ---- the owner's socket and the alarm ---------------------------------------------------------
-
-  /** Calls `acceptSocket`, and then starts to deliver envelopes. No other socket may be open. */
-  attachOwner(window: Window, cursor: Uint8Array, acceptSocket: () => void): void {
-    // Loading takes any open socket for one that has survived hibernation, so it must come first.
-    this.#loadMachine()
-    acceptSocket()
-
-    this.#dispatch({ kind: 'ownerConnected', window, cursor })
-  }
-
-  detachOwner(): void {
-    // A machine that is loaded later finds no socket, and so starts without an owner anyway.
-    if (this.#machine !== undefined) {
-      this.#dispatch({ kind: 'ownerLeft' })
-    }
-  }
+  // ---- the alarm --------------------------------------------------------------------------------
 
   onAlarm(): void {
     this.#dispatch({ kind: 'wake' })
@@ -236,7 +249,7 @@ export class EnvelopeQueue {
    * to date. Returns the effects that answer the input.
    */
   #run(machine: MailboxMachine, input: MailboxInput): Answer[] {
-    const { sockets, alarm, sendToOwner } = this.#parts
+    const { sockets, alarm } = this.#parts
     const answers: Answer[] = []
     const frames: Uint8Array[] = []
 
@@ -263,13 +276,13 @@ export class EnvelopeQueue {
       }
     }
 
-    sendToOwner(frames)
+    this.sendToOwner(frames)
     alarm.noLaterThan(machine.wakeAtMs)
 
     // A connected owner will acknowledge the envelope shortly, so we wait and then report both
     // changes to the metrics service at once.
     const mayHaveDelivered = input.kind === 'put' || input.kind === 'ownerConnected'
-    const awaitsAck = mayHaveDelivered && sockets.all.size > 0
+    const awaitsAck = mayHaveDelivered && this.hasOwner
     if (!awaitsAck) {
       this.#reportChanges(machine)
     }
@@ -295,10 +308,148 @@ export class EnvelopeQueue {
 
     this.#reportedChanges = changes
   }
+
+  // ---- the owner's socket -----------------------------------------------------------------------
+
+  get hasOwner(): boolean {
+    return this.#sockets.all.size > 0
+  }
+
+  /** A silent socket counts as offline. When a phone freezes a page, its socket stops pinging. */
+  get isOwnerOffline(): boolean {
+    const [socket] = this.#sockets.all.keys()
+    return socket === undefined || this.#sockets.isSilent(socket, Date.now())
+  }
+
+  /**
+   * Accepts the owner's socket in place of any other, sends `greeting()`, and starts to deliver.
+   * The hello says how much mail may be in flight, and where the owner has left off.
+   */
+  attachOwner(upgrade: Upgrade, hello: HelloFrame, greeting: () => Uint8Array[]): void {
+    this.closeOwner('superseded')
+
+    // Loading takes any open socket for one that has survived hibernation, so it must come first.
+    this.#loadMachine()
+
+    // The machine fills in the state. With only one socket, its lease needs no unique id.
+    this.#sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
+    this.sendToOwner(greeting())
+    this.#dispatch({ kind: 'ownerConnected', window: hello, cursor: hello.cursor })
+  }
+
+  detachOwner(): void {
+    // A machine that is loaded later finds no socket, and so starts without an owner anyway.
+    if (this.#machine !== undefined) {
+      this.#dispatch({ kind: 'ownerLeft' })
+    }
+  }
+
+  closeOwner(reason: 'device-removed' | 'identity-replaced' | 'superseded'): void {
+    for (const socket of this.#sockets.all.keys()) {
+      this.#sockets.close(socket, reason)
+    }
+  }
+
+  /** No backpressure is needed here, because the flow control window bounds the unread bytes. */
+  sendToOwner(frames: readonly Uint8Array[]): void {
+    this.#sockets.closeExpired()
+
+    for (const message of packMessages(frames)) {
+      for (const socket of this.#sockets.all.keys()) {
+        sendTo(socket, message)
+      }
+    }
+  }
+
+  onOwnerMessage(socket: WebSocket, message: ArrayBuffer | string): void {
+    this.#sockets.closeExpired()
+
+    const isStillOpen = this.#sockets.getState(socket) !== undefined
+    if (!isStillOpen) {
+      return
+    }
+
+    this.#sockets.bans.noteActive(socket)
+
+    const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
+    const request = readOwnerRequest(bytes)
+
+    switch (request.kind) {
+      case 'ack':
+        this.#acknowledge(socket, request.ids)
+        break
+
+      case 'renewPass':
+        if (this.#spendOrClose(socket, TOKEN_COST.pass)) {
+          this.#parts.ctx.waitUntil(this.#renewPass(socket))
+        }
+        break
+
+      case 'invalid':
+        if (this.#spendOrClose(socket, TOKEN_COST.message)) {
+          const { code } = request
+          const refusedType = bytes[0] ?? 0
+          this.#sockets.bans.noteDropped(socket, code)
+          sendTo(socket, encode({ kind: 'refusal', code, refusedType, retryAfterMs: 0 }))
+        }
+    }
+  }
+
+  #acknowledge(socket: WebSocket, ids: readonly Uint8Array[]): void {
+    const deletedCount = this.delete(ids)
+
+    // The limits on senders already bound how often an acknowledgement can delete something. One
+    // that deletes nothing could be repeated endlessly, even if failing storage is the reason.
+    const hasDeleted = deletedCount !== undefined && deletedCount > 0
+    if (!hasDeleted) {
+      this.#spendOrClose(socket, TOKEN_COST.message)
+    }
+  }
+
+  /** Applies the rate limit. Returns false if the socket has exceeded it, and is now closed. */
+  #spendOrClose(socket: WebSocket, tokens: number): boolean {
+    if (this.#sockets.spend(socket, OWNER_RATE, tokens)) {
+      return true
+    }
+
+    this.#sockets.bans.noteDropped(socket, 'flooding')
+    this.#sockets.close(socket, 'flooding')
+    return false
+  }
+
+  async #renewPass(socket: WebSocket): Promise<void> {
+    // During a deployment, the Worker that admitted the owner may have had other settings, such as
+    // another PASS_SECRET. We must not vouch for the owner under ours, so it gets no new pass.
+    if (!this.#sockets.wereAdmittedUnderOwnSettings) {
+      return
+    }
+
+    const frame = await this.#parts.makePassFrame()
+    if (frame !== undefined) {
+      sendTo(socket, frame)
+    }
+  }
 }
 
 function findStoreError(answers: readonly Answer[]): unknown {
   return answers.findLast((answer) => answer.kind === 'storeFailed')?.error
+}
+
+function readOwnerRequest(bytes: Uint8Array): OwnerRequest {
+  if (bytes.length > MAILBOX_FRAME_BYTES_MAX) {
+    return { kind: 'invalid', code: 'too-large' }
+  }
+
+  if (bytes.length === 1 && bytes[0] === FRAME.passWanted) {
+    return { kind: 'renewPass' }
+  }
+
+  const frame = tryDecodeMail(bytes)
+  if (frame === undefined) {
+    return { kind: 'invalid', code: 'malformed' }
+  }
+
+  return frame.kind === 'ack' ? frame : { kind: 'invalid', code: 'unexpected' }
 }
 
 /** Returns a random number that distinguishes this run of the machine from earlier ones. */
@@ -310,7 +461,7 @@ function randomIncarnation(): number {
 /**
  * Stores the machine's envelopes, and remembers which row holds each. This in-memory index is
  * updated only after a write has succeeded. The row with the highest `revision` also has the
- * mailbox's event counts (tables.ts).
+ * mailbox's event counts (schema.ts).
  *
  * `tables.write()` creates the tables if necessary, whereas `tables.read()` is undefined until they
  * exist. So requests to a mailbox that was never opened store nothing.

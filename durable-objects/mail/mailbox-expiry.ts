@@ -148,7 +148,7 @@ export class MailboxExpiry {
       return false
     }
 
-    const { devices } = new DeviceRegistry(this.#ctx.storage).roster
+    const { devices } = new DeviceRegistry(this.#ctx.storage).table
     for (let slot = 1; slot < devices.length; slot++) {
       const other = this.#mailboxes.getByName(nameOfSlot(slot))
       if (await other.acceptsMail()) {

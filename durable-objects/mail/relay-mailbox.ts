@@ -23,18 +23,25 @@ import {
   publicationCost,
 } from '../../protocol/mail/cost.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
-import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
-import { encodeMail } from '../../protocol/mail/frames.ts'
+import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
+import {
+  ANNOUNCEMENTS_HEADER,
+  encodeMail,
+  HELLO_HEADER,
+  tryDecodeHello,
+} from '../../protocol/mail/frames.ts'
 import type {
   DeviceRemoval,
   DeviceRequest,
   Enrolment,
-} from '../../protocol/mail/mailbox/device-roster.ts'
+} from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ACCESS_KEYS_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { type MailboxName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
-import type { AccessRules, PrekeyDraw } from '../../protocol/mail/mailbox/owner-store.ts'
-import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
+import {
+  type AccessRules,
+  PrekeyDispenser,
+  type PrekeyDraw,
+} from '../../protocol/mail/mailbox/owner-store.ts'
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import type { BatchOutcome, Page, Put, PutContext } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
@@ -45,7 +52,6 @@ import {
   tryDecodePutRequest,
   trySplitPutBatch,
 } from '../../protocol/mail/put-request.ts'
-import { ANNOUNCEMENTS_HEADER, HELLO_HEADER, tryDecodeHello } from '../../protocol/mail/upgrade.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
@@ -59,10 +65,8 @@ import { BAD_REQUEST, BUSY, type Upgrade } from '../core/upgrade.ts'
 import { DeviceRegistry } from './device-registry.ts'
 import { EnvelopeQueue, type OwnerState, type StoringResult } from './envelope-queue.ts'
 import { MailboxExpiry, type MailboxNamespace } from './mailbox-expiry.ts'
-import { OwnerSocket } from './owner-socket.ts'
 import { Pusher, type PushSettings } from './push.ts'
-import { SqliteOwnerStore } from './sqlite-owner-store.ts'
-import { mailboxTables } from './tables.ts'
+import { mailboxTables, SqliteOwnerStore } from './tables.ts'
 
 interface MailboxEnv extends PushSettings, MetricsEnv, PassSecrets, SocketSettings, ServiceEnv {
   readonly MAILBOXES: MailboxNamespace
@@ -113,7 +117,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Holds the owner's prekeys, and its rules for who may write to the mailbox. */
   readonly #ownerStore = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
   readonly #prekeys = new PrekeyDispenser(this.#ownerStore)
-  readonly #ownerSocket: OwnerSocket
   readonly #reporter: MetricsReporter
   readonly #expiry: MailboxExpiry
   readonly #envelopes: EnvelopeQueue
@@ -132,10 +135,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       version: ATTACHMENT_VERSION,
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: (socket) => this.#onOwnerLeft(fromStoredPayer(this.sockets.tagsOf(socket))),
-    })
-    this.#ownerSocket = new OwnerSocket(ctx, this.sockets, {
-      deleteEnvelopes: (ids) => this.deleteEnvelopes(ids),
-      makePassFrame: async () => name && renewedPassFrame(this.env, name.network, name.ownerId),
     })
 
     const source = {
@@ -156,7 +155,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       alarm: this.#alarm,
       budget: this.#budget,
       reporter: this.#reporter,
-      sendToOwner: (frames) => this.#ownerSocket.send(frames),
+      makePassFrame: async () => name && renewedPassFrame(this.env, name.network, name.ownerId),
     })
   }
 
@@ -196,7 +195,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    const hasActivity = this.#ownerSocket.isOpen || this.#batchesInFlight > 0
+    const hasActivity = this.#envelopes.hasOwner || this.#batchesInFlight > 0
     await this.#expiry.eraseIfAbandoned({ hasActivity }, () => {
       this.#envelopes.unload()
 
@@ -205,7 +204,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     })
   }
 
-  /** Erases the mailbox of a user who is being erased, with the roster and its tombstones. */
+  /** Erases the mailbox of a user who is being erased, with the device table and its tombstones. */
   async erase(): Promise<void> {
     // A put that is under way would store its envelopes afterwards, so we let those end first.
     this.#isErasing = true
@@ -251,20 +250,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return BUSY
     }
 
-    // The newest connection replaces any other.
-    this.#ownerSocket.close('superseded')
-
-    // The hello says how much mail may be in flight to the owner, and where it has left off.
-    this.#envelopes.attachOwner(hello, hello.cursor, () => this.#openOwnerSocket(upgrade))
-    return undefined
-  }
-
-  #openOwnerSocket(upgrade: Upgrade): void {
-    this.#ownerSocket.open(upgrade)
-    this.#ownerSocket.send(this.#openingFrames(upgrade))
+    this.#envelopes.attachOwner(upgrade, hello, () => this.#openingFrames(upgrade))
 
     // Once the owner has left again, the very next message should cause a push notification.
     this.#pusher.endQuietPeriod()
+    return undefined
   }
 
   #openingFrames(upgrade: Upgrade): Uint8Array[] {
@@ -287,12 +277,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
-    this.#ownerSocket.onMessage(socket, message)
+    this.#envelopes.onOwnerMessage(socket, message)
   }
 
   #onOwnerLeft(payer: Payer): void {
     // After hibernation, an old socket's close event can arrive when the owner has reconnected.
-    if (this.#ownerSocket.isOpen) {
+    if (this.#envelopes.hasOwner) {
       return
     }
 
@@ -301,12 +291,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   isOwnerOffline(): boolean {
-    return this.#ownerSocket.isOffline
+    return this.#envelopes.isOwnerOffline
   }
 
   /** Passes a frame on to the owner, if it is connected. */
   announce(frame: Uint8Array): void {
-    this.#ownerSocket.send([frame])
+    this.#envelopes.sendToOwner([frame])
   }
 
   // ---- requests from senders --------------------------------------------------------------------
@@ -452,7 +442,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const result = this.#prekeys.draw(request, Date.now())
     const oneTimeLeft = this.#ownerStore.oneTimeLeft
     if (result.oneTime && oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
-      this.#ownerSocket.send([encodeMail({ kind: 'prekeysLeft', left: oneTimeLeft })])
+      this.#envelopes.sendToOwner([encodeMail({ kind: 'prekeysLeft', left: oneTimeLeft })])
     }
 
     return result
@@ -528,7 +518,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Disconnects a device that was removed or replaced, and deletes its envelopes too. */
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): void {
-    this.#ownerSocket.close(reason)
+    this.#envelopes.closeOwner(reason)
 
     if (!this.#exists) {
       return
@@ -559,16 +549,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
   }
 
-  // ---- the roster -------------------------------------------------------------------------------
+  // ---- the device table -------------------------------------------------------------------------
   // An identity's first mailbox also stores the list of all its devices, each of which has a slot
   // with its own mailbox. The methods below are called only on that first mailbox.
 
-  roster() {
-    return this.#deviceRegistry.roster
+  deviceTable() {
+    return this.#deviceRegistry.table
   }
 
   devices() {
-    return this.#exists ? this.roster().devices : []
+    return this.#exists ? this.deviceTable().devices : []
   }
 
   /** Returns everything that senders are told about the identity. */
@@ -589,7 +579,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     await this.#createOrKeepAlive(payer)
 
     // The price of the mailbox includes its first device, which saves a first login one call.
-    if (registry.roster.devices.length === 0) {
+    if (registry.table.devices.length === 0) {
       return registry.enrol(request)
     }
 
@@ -598,7 +588,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return registry.enrol(request)
     }
 
-    const storedDevice = registry.roster.devices[preview.slot]
+    const storedDevice = registry.table.devices[preview.slot]
     const hasNewLogin = storedDevice?.loggedInAtMs !== request.loggedInAtMs
     const isUpdatePaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ONE_ROW_COST))
 

@@ -44,8 +44,7 @@ export const owners = sqliteTable('owners', {
 })
 
 /**
- * The two most recent *publications*, which are the batches of prekeys (public keys for starting an
- * encrypted session) that the owner uploads. All one-time prekeys of a publication share its row,
+ * The two most recent publications of prekeys. All one-time prekeys of a publication share its row,
  * so publishing writes one row.
  */
 export const publications = sqliteTable('publications', {

@@ -145,7 +145,7 @@ export const MAIL_RECEIVING_CHAINS_MAX = 6
 
 /**
  * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At
- * the limit, a new device replaces one that is offline (mailbox/device-roster.ts).
+ * the limit, a new device replaces one that is offline (mailbox/devices.ts).
  */
 export const MAIL_DEVICES_MAX = 4
 /** While mail to a peer is unconfirmed, its list of devices is refreshed at most this often. */

@@ -1,10 +1,13 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
+import {
+  ACKNOWLEDGEMENT,
+  OWN_COPY,
+  tryDecodeContent,
+} from '../../protocol/mail/envelope-content.ts'
 import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { OWN_COPY, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
@@ -24,7 +27,7 @@ export const decoders: Decoders = {
     tryDecodeContent,
     ownCopy: ofCodec(OWN_COPY),
   },
-  'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
+  'protocol/mail/envelope-content.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
   'protocol/mail/probe.ts': { tryDecodeProbe },
   'protocol/mail/frames.ts': { tryDecodeMail },
   'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },

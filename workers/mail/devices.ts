@@ -1,24 +1,23 @@
-// Adds devices to an identity's roster, replaces them and removes them. The users feature offers
+// Adds devices to an identity's device table, replaces them and removes them. The users feature offers
 // these operations to clients.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
-import { deviceName } from '../../protocol/mail/mailbox/device-name.ts'
 import {
+  deviceName,
   type DeviceRemoval,
   type Enrolment,
   type Replacement,
   replacementsFor,
+  type StoredDevice,
   unremovedDevices,
-} from '../../protocol/mail/mailbox/device-roster.ts'
-import type { StoredDevice } from '../../protocol/mail/mailbox/devices.ts'
+} from '../../protocol/mail/mailbox/devices.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
-import type { MailboxStub } from './mailbox-objects.ts'
-import { getFirstMailbox, getMailboxInSlot, getOwner } from './mailbox-objects.ts'
+import { getFirstMailbox, getMailboxInSlot, getOwner, type MailboxStub } from './mailbox-objects.ts'
 
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })
@@ -30,7 +29,7 @@ const encodeAnnouncement = (replacement: Replacement) =>
  * - `known`: it already had one.
  * - `added`: it has got one that was never used.
  * - `reused`: it has got that of a removed device.
- * - `replaced`: the roster was full, and it has displaced a device that is offline.
+ * - `replaced`: the device table was full, and it has displaced a device that is offline.
  */
 async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enrolment> {
   const enrolment = await requestSlot(c, owner, id)
@@ -38,19 +37,19 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enr
     return enrolment
   }
 
-  const { roster, slot } = enrolment
+  const { table, slot } = enrolment
 
   if (enrolment.kind === 'reused') {
-    // We delete the removed device's prekeys, the public keys that senders encrypt to. Mail that
-    // has arrived since the removal stays, because it is meant for the user's next device.
+    // We delete the removed device's prekeys. Mail that has arrived since the removal stays,
+    // because it is meant for the user's next device.
     await getMailboxInSlot(c, owner, slot).deletePrekeysAndPush()
   }
 
-  // A device that has displaced another must not find that one's mail in its mailbox. The roster
+  // A device that has displaced another must not find that one's mail in its mailbox. The device table
   // lists it as uncleared until we have emptied the mailbox. If that fails, we try again when the
   // device comes back as `known`.
-  if (roster.unclearedIds?.includes(id)) {
-    const { enrolledAtMs } = roster.devices[slot] as StoredDevice
+  if (table.unclearedIds?.includes(id)) {
+    const { enrolledAtMs } = table.devices[slot] as StoredDevice
     await getMailboxInSlot(c, owner, slot).clearFor(enrolledAtMs)
     await getFirstMailbox(c, owner).markCleared(id)
   }
@@ -58,7 +57,7 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enr
   // Tell the user's connected devices, so that they can show what has happened.
   if (enrolment.kind === 'replaced') {
     const frame = encodeAnnouncement(enrolment.replacement)
-    const mailboxes = roster.devices.map((_, index) => getMailboxInSlot(c, owner, index))
+    const mailboxes = table.devices.map((_, index) => getMailboxInSlot(c, owner, index))
     await Promise.all(mailboxes.map((mailbox) => mailbox.announce(frame)))
   }
 
@@ -76,7 +75,7 @@ async function requestSlot(c: EdgeContext, owner: PeerId, id: string): Promise<E
     issuedAtMs: isLoggedIn ? issuedAtMs(c) : undefined,
   }
 
-  // If the roster is full, the new device may replace one that is offline. Finding those takes a
+  // If the device table is full, the new device may replace one that is offline. Finding those takes a
   // call to every device's mailbox, so we first try without them.
   const enrolment = await getFirstMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
   const isFull = enrolment.kind === 'refused' && enrolment.reason === 'too-many-devices'
@@ -106,7 +105,7 @@ interface RegisteredDevice {
 }
 
 /**
- * Returns the mailbox of the device that the request names, and adds that device to the roster if
+ * Returns the mailbox of the device that the request names, and adds that device to the device table if
  * it is new. Call this only for the authenticated owner.
  */
 export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
@@ -121,8 +120,8 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
     return refuseWith(c, userRefusal(enrolment.reason))
   }
 
-  const { roster, slot } = enrolment
-  const announcements = replacementsFor(roster, slot).map(encodeAnnouncement)
+  const { table, slot } = enrolment
+  const announcements = replacementsFor(table, slot).map(encodeAnnouncement)
   return { stub: getMailboxInSlot(c, owner, slot), announcements }
 }
 
@@ -139,7 +138,7 @@ function whoRemoves(c: EdgeContext): DeviceRemoval['removedBy'] {
   return c.get('userId') === undefined ? 'peer-without-login' : 'user-on-other-device'
 }
 
-/** We try every slot, because an interrupted erasure may have deleted the roster already. */
+/** We try every slot, because an interrupted erasure may have deleted the device table already. */
 export async function eraseMailboxes(c: EdgeContext, owner: PeerId): Promise<void> {
   for (let slot = 0; slot < MAIL_DEVICES_MAX; slot++) {
     await getMailboxInSlot(c, owner, slot).erase()
@@ -149,10 +148,10 @@ export async function eraseMailboxes(c: EdgeContext, owner: PeerId): Promise<voi
 /** The operations that the users feature calls. */
 export const devices: DeviceStore = {
   async list(c, owner) {
-    const roster = await getFirstMailbox(c, owner).roster()
+    const table = await getFirstMailbox(c, owner).deviceTable()
 
     // `isRegular` only helps the mailbox to choose a device to replace, so callers do not get it.
-    return unremovedDevices(roster).map(({ isRegular: _, ...device }) => device)
+    return unremovedDevices(table).map(({ isRegular: _, ...device }) => device)
   },
 
   async add(c, owner, deviceId) {
@@ -165,7 +164,7 @@ export const devices: DeviceStore = {
 
   async remove(c, owner, deviceId, reason) {
     // The removed device must not return under a new id with its old token. So from now on, the
-    // roster refuses new devices whose token is older than the caller's.
+    // device table refuses new devices whose token is older than the caller's.
     const callerTokenIssuedAt = c.get('access')?.issuedAt
     const slot = await getFirstMailbox(c, owner).removeDevice({
       id: deviceId,

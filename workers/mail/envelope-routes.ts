@@ -14,13 +14,16 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import type { MailboxStub } from './mailbox-objects.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
+  isFromBackend,
+  mailboxQuery,
+  type MailboxStub,
+  OWNER,
   refuseUnknownDevice,
+  SENDER,
   tagListing,
 } from './mailbox-objects.ts'
 

@@ -2,11 +2,10 @@
 
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
-import { withDeviceCheck } from './access.ts'
+import { withDeviceCheck } from './mailbox-objects.ts'
 import { devices, eraseMailboxes } from './devices.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
-import { mailboxRoutes } from './mailbox-routes.ts'
-import { pushRoutes } from './push-routes.ts'
+import { mailboxRoutes, pushRoutes } from './mailbox-routes.ts'
 
 export type { MailboxStub } from './mailbox-objects.ts'
 

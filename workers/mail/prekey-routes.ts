@@ -16,8 +16,8 @@ import {
   isValidPrekeyProof,
   mailResource,
   type ProofContext,
+  senderSource,
 } from '../../protocol/mail/crypto/put-proof.ts'
-import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
@@ -27,9 +27,16 @@ import { addressTag, addressToLimit } from '../core/middleware/client-address.ts
 import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
 import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import type { MailboxStub } from './mailbox-objects.ts'
-import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './mailbox-objects.ts'
+import {
+  findDeviceMailbox,
+  getOwner,
+  isFromBackend,
+  mailboxQuery,
+  type MailboxStub,
+  OWNER,
+  refuseUnknownDevice,
+  SENDER,
+} from './mailbox-objects.ts'
 
 const DrawnPrekeys = s.object(
   {

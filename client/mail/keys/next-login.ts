@@ -13,7 +13,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import type { Bundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { NO_PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
+import { NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import { deriveSealingSeed, fetchIdentityKeys } from '../../users/index.ts'
 

@@ -9,12 +9,13 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import {
   deriveKeyPair,
+  isReplayListFull,
+  type Prekeys,
   type Published as GeneratedPrekeys,
   replenish,
   rotatePrekeys,
+  type SignedPrekey,
 } from '../../../protocol/mail/crypto/prekeys.ts'
-import { isReplayListFull } from '../../../protocol/mail/crypto/replay-list.ts'
-import type { Prekeys, SignedPrekey } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_CLOCK_SKEW_MS,
   MAIL_ONE_TIME_PREKEYS_MAX,

@@ -12,20 +12,24 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { forgetOldPrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import {
+  forgetOldPrekeys,
+  NO_PREKEYS,
+  PREKEYS,
+  type Prekeys,
+} from '../../../protocol/mail/crypto/prekeys.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 import {
   abandonSessions,
+  forgetOldKeys,
   forgetOtherSessions,
   newSessionRecord,
 } from '../../../protocol/mail/crypto/session-record.ts'
-import { forgetOldKeys } from '../../../protocol/mail/crypto/skipped-keys.ts'
-import { NO_PREKEYS, PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   type DeviceAddress,
   deviceAddress,
   splitAddress,
-} from '../../../protocol/mail/device-address.ts'
+} from '../context.ts'
 import {
   ACCESS_KEY_BYTES,
   MAIL_LATE_ARRIVAL_MS,

@@ -23,7 +23,7 @@ import {
   toEnvelopeId,
   utcDayNumber,
 } from '../../../protocol/mail/crypto/put-proof.ts'
-import { type DeviceAddress, splitAddress } from '../../../protocol/mail/device-address.ts'
+import { type DeviceAddress, splitAddress } from '../context.ts'
 import {
   MAIL_BATCH_ENVELOPES_MAX,
   MAIL_DEVICES_MAX,

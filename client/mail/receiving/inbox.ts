@@ -2,13 +2,15 @@
 // message goes through these stages:
 //
 // 1. The machine stores it, and releases it with a `deliver` effect when its turn has come.
-// 2. `SenderCheck` admits it once its sender is known, or refuses it.
+// 2. We find out which user has sent it, and admit or refuse it.
 // 3. We offer it to all tabs. While it is unclaimed, later mail may overtake it.
 // 4. A tab finishes it, by handling or refusing it, and the machine deletes it.
 //
 // A message reaches the application, and an acknowledgement its sender, only once the machine's
 // changes are on disk.
 
+import { backoffMs } from '../../../protocol/core/base/backoff.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
 import type {
@@ -18,42 +20,48 @@ import type {
   StoredInbox,
 } from '../../../protocol/mail/inbox/types.ts'
 import { MachineRunner } from '../../core/index.ts'
-import type { LeaderContext } from '../context.ts'
+import type { Sender } from '../../users/index.ts'
+import { type LeaderContext, OrderedTasks } from '../context.ts'
 import { IN_MESSAGES, IN_PARTS, IN_SEQUENCES } from '../storage.ts'
-import type { ToLeader } from '../tabs/messages.ts'
-import { SenderCheck } from './sender-check.ts'
+import type { ToLeader } from '../tabs/channel.ts'
 
 type AckEffect = Extract<InboxEffect, { kind: 'sendAck' }>
 
 /** How many messages that one tab has finished are kept for a late listener in another. */
 const RECENTLY_FINISHED_MAX = 1_000
 
+/**
+ * The user directory may not know a sender yet because it is still registering its key. We give up
+ * after this many `unknown` answers, which takes about a minute.
+ */
+const UNKNOWN_ANSWERS_MAX = 6
+
+const RETRY_MS = 2_000
+const RETRY_MAX_MS = 20_000
+
+type SenderLookup = Sender | { readonly kind: 'lookupFailed' }
+
 export class Inbox {
   readonly #machine: InboxMachine
   readonly #context: LeaderContext
   readonly #runner: MachineRunner<InboxInput, InboxEffect>
-  readonly #senderCheck: SenderCheck
+  readonly #onSpaceFreed: () => void
   /** The messages that the tabs have been given, each with its sender's user id, if any. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
   readonly #recentlyFinished: Pick<InboxMessage, 'from' | 'id'>[] = []
   /** The number of finished messages whose deletion has not been committed yet. */
   #uncommittedDeletions = 0
 
+  readonly #queuesBySender = new OrderedTasks()
+  readonly #held = new Map<PeerId, Set<InboxMessage>>()
+  readonly #closing = new AbortController()
+
   /** `onSpaceFreed` is called when a message has left the inbox without reaching a tab. */
   constructor(context: LeaderContext, stored: StoredInbox, onSpaceFreed: () => void) {
     this.#context = context
+    this.#onSpaceFreed = onSpaceFreed
     this.#machine = new InboxMachine(stored, context.host.edge.clock.dateMs)
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#senderCheck = new SenderCheck(context, {
-      admit: (message, userId) => this.#offer(message, userId),
-      // While its sender is being looked up, later mail may overtake it, as if it had no listener.
-      hold: (message) => this.dispatch({ kind: 'unclaimed', message }),
-      refuse: (message) => {
-        context.host.report.dropped('stranger')
-        this.dispatch({ kind: 'finished', message, status: 'refused' })
-        context.state.writes.afterCommit(onSpaceFreed)
-      },
-    })
   }
 
   /** The number of messages that would be delivered again after a crash. */
@@ -103,7 +111,7 @@ export class Inbox {
   }
 
   close(): void {
-    this.#senderCheck.close()
+    this.#closing.abort()
     this.#runner.stop()
   }
 
@@ -139,7 +147,7 @@ export class Inbox {
         return IN_MESSAGES.delete(writes, effect.key)
 
       case 'deliver':
-        return writes.afterCommit(() => this.#senderCheck.check(effect.message))
+        return writes.afterCommit(() => this.#checkSender(effect.message))
 
       case 'evict':
         return writes.afterCommit(() => this.#evict(effect.message))
@@ -157,7 +165,9 @@ export class Inbox {
     const { from, id } = message
 
     // The message may still be waiting for its sender to be looked up.
-    this.#senderCheck.refuseIfHeld(message)
+    if (this.#held.get(from)?.delete(message)) {
+      this.#refuse(message)
+    }
 
     // Or it may be waiting for a listener in the tabs, which then finish it as `refused`.
     this.#context.announce({ kind: 'refuseIfUnclaimed', from, id })
@@ -197,4 +207,149 @@ export class Inbox {
       this.dispatch({ kind: 'ackAttemptEnded', from, sequenceId, revision, isDone })
     }
   }
+
+  // ---- checking the sender ----------------------------------------------------------------------
+  //
+  //   user          the key is pinned for a user       admit
+  //   guest         the peer needs no user             admit
+  //   replaced      the user has since got a new key   admit if stored before then, or refuse
+  //   unapproved    the application must approve it    hold until it has
+  //   unknown       the directory lacks the key        hold, and refuse after a minute
+  //   lookupFailed  the directory did not answer       hold until it does
+  //
+  // A new key needs approval only if the application had verified the old one. A held message stays
+  // in the inbox, so that it survives a reload, but other senders' mail can overtake it.
+
+  #checkSender(message: InboxMessage): void {
+    const { from } = message
+    const lookup = this.#lookUpSender(from)
+
+    void this.#queuesBySender.run(from, async () => {
+      const sender = await lookup
+      if (this.#closing.signal.aborted) {
+        return
+      }
+
+      // Once one message of a sender is held, the later ones wait behind it.
+      const held = this.#held.get(from)
+      if (held === undefined && isAdmitted(sender, message)) {
+        this.#offer(message, confirmedUserId(sender))
+        return
+      }
+
+      const messages = held ?? new Set<InboxMessage>()
+      messages.add(message)
+      this.#held.set(from, messages)
+
+      // While its sender is being looked up, later mail may overtake it, as if it had no listener.
+      this.dispatch({ kind: 'unclaimed', message })
+
+      // The first held message starts the lookups, whose result then applies to all of them.
+      if (held === undefined) {
+        void this.#admitOrRefuseHeld(from)
+      }
+    })
+  }
+
+  #refuse(message: InboxMessage): void {
+    this.#context.host.report.dropped('stranger')
+    this.dispatch({ kind: 'finished', message, status: 'refused' })
+    this.#context.state.writes.afterCommit(this.#onSpaceFreed)
+  }
+
+  async #lookUpSender(from: PeerId): Promise<SenderLookup> {
+    const { host, users } = this.#context
+    try {
+      return await users.findSender(from)
+    } catch (error) {
+      host.report.failure("looking up a peer's user")(error)
+      return { kind: 'lookupFailed' }
+    }
+  }
+
+  async #admitOrRefuseHeld(from: PeerId): Promise<void> {
+    const sender = await this.#lookUpUntilFinal(from)
+    const messages = this.#held.get(from) ?? []
+    this.#held.delete(from)
+
+    if (this.#closing.signal.aborted) {
+      return
+    }
+
+    for (const message of messages) {
+      if (isAdmitted(sender, message)) {
+        this.#offer(message, confirmedUserId(sender))
+      } else {
+        this.#refuse(message)
+      }
+    }
+  }
+
+  /**
+   * Looks the sender up until the answer is final, or has been `unknown` too often. Failed lookups
+   * do not count towards that limit, so an outage never causes mail to be refused. Gives up with
+   * `lookupFailed` if we close, or no longer hold a message of this sender.
+   */
+  async #lookUpUntilFinal(from: PeerId): Promise<SenderLookup> {
+    const { signal } = this.#closing
+    let unknownAnswers = 0
+    const hasHeldMessages = () => (this.#held.get(from)?.size ?? 0) > 0
+
+    for (let attempts = 0; !signal.aborted && hasHeldMessages(); attempts++) {
+      const sender = await this.#lookUpSender(from)
+      if (sender.kind === 'unknown') {
+        unknownAnswers += 1
+      }
+
+      if (isFinalAnswer(sender) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
+        return sender
+      }
+
+      if (sender.kind === 'unapproved') {
+        await this.#waitForApproval(from)
+      } else {
+        // This rejects only when we close, which ends the loop.
+        await sleep(backoffMs(attempts, RETRY_MS, RETRY_MAX_MS), signal).catch(() => {})
+      }
+    }
+
+    return { kind: 'lookupFailed' }
+  }
+
+  /** Resolves once this key no longer awaits the application's approval, or we close. */
+  async #waitForApproval(from: PeerId): Promise<void> {
+    const { table, events } = this.#context.users.pins
+    const { signal } = this.#closing
+    const ended = Promise.withResolvers<void>()
+    const check = () => {
+      if (signal.aborted || !table.isPendingKey(from)) {
+        ended.resolve()
+      }
+    }
+
+    const stopListening = events.add('change', check)
+    signal.addEventListener('abort', check)
+    check()
+
+    await ended.promise
+    stopListening()
+    signal.removeEventListener('abort', check)
+  }
+}
+
+function isFinalAnswer({ kind }: SenderLookup): boolean {
+  return kind === 'user' || kind === 'guest' || kind === 'replaced'
+}
+
+function isAdmitted(sender: SenderLookup, { storedAtMs }: InboxMessage): boolean {
+  if (sender.kind !== 'replaced') {
+    return sender.kind === 'user' || sender.kind === 'guest'
+  }
+
+  // The key may have been replaced because it was stolen, and the thief can go on sending with it.
+  return storedAtMs < sender.replacedAtMs
+}
+
+function confirmedUserId(sender: SenderLookup): string | undefined {
+  return sender.kind === 'user' || sender.kind === 'replaced' ? sender.userId : undefined
 }

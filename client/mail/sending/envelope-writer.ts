@@ -15,24 +15,29 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import {
   ACK_PRIORITY,
+  ackKeyCodec,
   ACKNOWLEDGEMENT,
   type Acknowledgement,
-} from '../../../protocol/mail/acknowledgement.ts'
+  encodeContent,
+  type Part,
+} from '../../../protocol/mail/envelope-content.ts'
 import { sealAcknowledgement } from '../../../protocol/mail/crypto/ack-envelope.ts'
-import { deviceProof } from '../../../protocol/mail/crypto/device-proof.ts'
+import {
+  deviceProof,
+  needsEmptyReply,
+  newSessionRecord,
+} from '../../../protocol/mail/crypto/session-record.ts'
 import type { PrekeyProblem } from '../../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { envelopeHash, toEnvelopeId } from '../../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle, seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
-import { needsEmptyReply, newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import type { Sender } from '../../../protocol/mail/crypto/session-start.ts'
 import {
   type DeviceAddress,
   deviceAddress,
   splitAddress,
-} from '../../../protocol/mail/device-address.ts'
-import { ackKeyCodec, encodeContent, type Part } from '../../../protocol/mail/envelope-content.ts'
+} from '../context.ts'
 import type { InboxSequence } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_IDS_MAX } from '../../../protocol/mail/limits.ts'
 import {

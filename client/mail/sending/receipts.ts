@@ -13,8 +13,7 @@ import { MAIL_TTL_MS } from '../../../protocol/mail/limits.ts'
 import type { Failure, ReceiptState } from '../../../protocol/mail/outbox/types.ts'
 import type { ChannelReceipt } from '../../../protocol/mail/routing.ts'
 import { nowMs } from '../../core/index.ts'
-import type { LeaderContext, TabContext } from '../context.ts'
-import { OrderedTasks } from '../ordered-tasks.ts'
+import { isSendOnly, type LeaderContext, OrderedTasks, type TabContext } from '../context.ts'
 import { RECEIPTS, type StoredReceipt } from '../storage.ts'
 
 /** An application may never listen for receipts, so we limit their age and their number. */
@@ -66,9 +65,8 @@ export class Receipts {
     const error = hasFailed ? { code: failure.code, message: failure.message } : undefined
     const receipt = { ...stored, error }
 
-    // The application's server (the backend) has no receipt listeners, so its receipts are not
-    // stored. They are still announced, because a failure must reject a `send()` that is waiting.
-    if (this.#context.userLookups.isBackend) {
+    // Even a receipt that is not stored is announced, because a failure must reject `send()`.
+    if (isSendOnly(this.#context.users)) {
       writes.afterCommit(() => this.#context.announce({ kind: 'receipt', receipt, failure }))
       return
     }

@@ -12,7 +12,7 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type Alarm, nowMs, type Storage, setAlarm, storageBelow } from '../../core/index.ts'
 import type { Processes } from '../../core/internals.ts'
 import type { Changes } from '../storage.ts'
-import type { TabMessage } from './messages.ts'
+import type { TabMessage } from './channel.ts'
 
 /** Maps each member's number to the id of its process. */
 const MEMBERS = 'members/'

@@ -1,5 +1,5 @@
-// Decrypts the envelopes that arrive in our mailbox. `openEnvelope` is the entry point, and
-// seal.ts has the matching encryption.
+// Decrypts the envelopes that arrive in our mailbox. `openEnvelope` is the entry point, and seal.ts
+// has the matching encryption.
 //
 // An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet
 // turn that it could belong to, and compare it with the envelope's tag. If none matches, the
@@ -7,33 +7,48 @@
 //
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the
 // envelope. A helper that can fail returns either its result or a `DropReason`, which is a string.
-//
-// A *turn* is a run of messages that one side sends before it gets a reply, and has its own key
-// chain. Until we reply, each message is a `first` one, and carries the introduction that starts
-// the session. A *session record* holds our sessions with one of a peer's devices.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { DROP, type Dropped, type DropReason, dropped, isDropReason } from './drops.ts'
+import { DROP, type Dropped, dropped, type DropReason, isDropReason } from './drops.ts'
 import {
+  ADDRESS,
+  ADDRESS_OFFSET,
   bodyOffset,
+  deriveAddressKey,
+  deriveIntroductionKey,
   deriveSaltedKey,
-  HEADER,
   hasKemCiphertext,
+  HEADER,
   headerOffset,
+  INTRODUCTION,
+  INTRODUCTION_OFFSET,
+  introductionPsk,
   openBody,
   openPart,
   type Preamble,
+  PREAMBLE_BYTES,
   readPreamble,
 } from './envelope.ts'
-import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
-import { eraseOneTimePrekey, forgetOldPrekeys } from './prekeys.ts'
+import {
+  addToReplayList,
+  deriveKeyPair,
+  eraseOneTimePrekey,
+  findOneTime,
+  forgetOldPrekeys,
+  hasUsedReplayListShare,
+  isInReplayList,
+  needsOneTimePrekey,
+  type Prekeys,
+  type SignedPrekey,
+} from './prekeys.ts'
 import { closeChain, computeTag, deriveTurnKeys, receivingKey } from './ratchet.ts'
-import { addToReplayList, hasUsedReplayListShare, isInReplayList } from './replay-list.ts'
+import { newSessionRecord, withSession } from './session-record.ts'
+import { type AcceptedSession, acceptSession } from './session-start.ts'
 import {
   clampCreationTime,
   type HeaderKeys,
@@ -41,8 +56,6 @@ import {
   type Session,
   type SessionRecord,
 } from './session.ts'
-import { newSessionRecord, withSession } from './session-record.ts'
-import type { Prekeys } from './stored-prekeys.ts'
 
 export interface Recipient {
   /** The 32 bytes of our PeerId. */
@@ -397,4 +410,107 @@ async function openFirstMessage(
     ? eraseOneTimePrekey(unexpiredPrekeys, oneTimeId)
     : addToReplayList(unexpiredPrekeys, match.signedPrekey, { sessionId, sender: from })
   return { ...opened, prekeys: remainingPrekeys, introduced: true }
+}
+
+// ---- the introduction of a first message --------------------------------------------------------
+//
+//   preamble ‖ KEM ciphertext ‖ address ‖ introduction ‖ body
+//
+// 1. Our signed prekey opens the KEM ciphertext, which gives the envelope secret.
+// 2. The envelope secret decrypts the address, which names the session and a one-time prekey.
+// 3. That prekey opens a second ciphertext inside the address, which gives the session secret.
+// 4. Both secrets together decrypt the introduction, in which the sender proves who it is.
+
+/** The result of steps 1 and 2. */
+export interface PrekeyMatch {
+  readonly signedPrekey: SignedPrekey
+  readonly signedPublicKey: Uint8Array
+  readonly envelopeSecret: Uint8Array
+  readonly address: t.Infer<typeof ADDRESS>
+}
+
+/**
+ * Steps 1 and 2: finds the signed prekey by trial decryption, newest first. The envelope does not
+ * name the prekey, because observers could then recognise the envelope as a first message.
+ */
+async function findPrekey(
+  suite: Suite,
+  ownId: Uint8Array,
+  prekeys: Prekeys,
+  envelope: Uint8Array,
+): Promise<PrekeyMatch | undefined> {
+  const kemCiphertext = envelope.slice(PREAMBLE_BYTES, ADDRESS_OFFSET)
+
+  for (const signedPrekey of prekeys.signed) {
+    const keyPair = await deriveKeyPair(suite, signedPrekey)
+    const envelopeSecret = await keyPair.decapsulate(kemCiphertext)
+    if (envelopeSecret === undefined) {
+      continue
+    }
+
+    const addressKey = await deriveAddressKey(suite, envelopeSecret, ownId)
+    const bytes = await openPart(addressKey, envelope, ADDRESS_OFFSET, INTRODUCTION_OFFSET)
+    const address = bytes && t.tryDecode(ADDRESS, bytes)
+    if (address !== undefined) {
+      return { signedPrekey, signedPublicKey: keyPair.publicKey, envelopeSecret, address }
+    }
+  }
+
+  return undefined
+}
+
+/** Steps 3 and 4. Resolves to the new session, or to the reason for dropping the envelope. */
+async function openIntroduction(
+  suite: Suite,
+  ownId: Uint8Array,
+  prekeys: Prekeys,
+  { signedPrekey, signedPublicKey, envelopeSecret, address }: PrekeyMatch,
+  envelope: Uint8Array,
+  nowMs: number,
+): Promise<AcceptedSession | DropReason> {
+  const { oneTimeId, sessionCiphertext, sessionId } = address
+  const usesOneTimePrekey = !isZero(oneTimeId)
+
+  // Without a one-time prekey to use up, only a list of past sessions stops a replay.
+  if (!usesOneTimePrekey && needsOneTimePrekey(prekeys, signedPrekey)) {
+    return DROP.replayListFull
+  }
+
+  const oneTimePrekey = usesOneTimePrekey ? findOneTime(prekeys, oneTimeId) : undefined
+  if (usesOneTimePrekey && oneTimePrekey === undefined) {
+    return DROP.prekeyUsed
+  }
+
+  // A sender that got no one-time prekey has used the signed prekey for this secret too.
+  const oneTimePair = oneTimePrekey && (await suite.kem.keyPair(oneTimePrekey.seed))
+  const keyPair = oneTimePair ?? (await deriveKeyPair(suite, signedPrekey))
+  const sessionSecret = await keyPair.decapsulate(sessionCiphertext)
+  if (sessionSecret === undefined) {
+    return DROP.invalidKeyOrCiphertext
+  }
+
+  // The session secret enters the introduction's key as a pre-shared key.
+  const psk = { id: oneTimeId, key: await introductionPsk(suite, sessionSecret) }
+
+  try {
+    const introductionKey = await deriveIntroductionKey(suite, envelopeSecret, ownId, psk)
+    const introductionEnd = bodyOffset('first', envelope.length)
+    const bytes = await openPart(introductionKey, envelope, INTRODUCTION_OFFSET, introductionEnd)
+    const introduction = bytes && t.tryDecode(INTRODUCTION, bytes)
+    if (introduction === undefined) {
+      return DROP.undecryptable
+    }
+
+    const ownKeys = {
+      recipient: ownId,
+      signedPrekey: signedPublicKey,
+      oneTimeKey: oneTimePair?.publicKey,
+      oneTimeId,
+      sessionCiphertext,
+    }
+    return await acceptSession(suite, ownKeys, { sessionId, sessionSecret, introduction }, nowMs)
+  } finally {
+    sessionSecret.fill(0)
+    psk.key.fill(0)
+  }
 }

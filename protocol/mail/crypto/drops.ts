@@ -2,9 +2,8 @@
 // rather than thrown, and a rejection never changes prekeys or sessions.
 
 /**
- * Why a set of prekeys was rejected. *Prekeys* are public keys with which others start a session
- * while their owner is offline. The edge checks them when the owner publishes them, and a sender
- * checks them again before use.
+ * Why a set of prekeys was rejected. The edge checks them when the owner publishes them, and a
+ * sender checks them again before use.
  */
 export type PrekeyProblem =
   | 'malformed' // The layout or length is wrong.
@@ -17,7 +16,7 @@ export type PrekeyProblem =
   | 'not-a-key' // A prekey is correctly signed, but is not a valid key.
 
 /**
- * Why the recipient dropped an envelope (an encrypted message). The code uses the keys, and the
+ * Why the recipient dropped an envelope. The code uses the keys, and the
  * values are the labels under which the client's statistics count the drops.
  */
 export const DROP = {

@@ -1,8 +1,5 @@
-// The binary format of envelopes, which are the encrypted messages that a mailbox stores. They come
-// in four sizes and look like random bytes.
-//
-// There are two kinds. A *first* message goes to a peer that has not replied yet, and starts a
-// session. A *later* message continues one.
+// The binary format of envelopes, and the keys of their parts. Envelopes come in four sizes and
+// look like random bytes.
 //
 //   first  preamble ‖ KEM ciphertext ‖ address ‖ introduction ‖ body
 //   later  preamble ‖ decoy          ‖ ratchet header         ‖ body
@@ -14,9 +11,11 @@
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
+import { type Psk, schedule } from '../../core/crypto/hpke.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_ENVELOPE_SIZES } from '../limits.ts'
 import { DROP } from './drops.ts'
+import { BOX_ADDRESS, BOX_INTRODUCTION, INTRODUCTION_PSK } from './labels.ts'
 import {
   encodedSize,
   expand,
@@ -32,7 +31,7 @@ export const SALT_BYTES = 16
 export const LOOKUP_TAG_BYTES = 16
 export const PREAMBLE_BYTES = 1 + SALT_BYTES + LOOKUP_TAG_BYTES
 
-/** Advances the recipient's ratchet. A *turn* is what one side sends before it gets a reply. */
+/** Advances the recipient's ratchet. */
 export const HEADER = t.record({
   /** Encapsulates the secret of this turn to the recipient's latest ratchet key. */
   turnCiphertext: t.bytes(SIZES.kemCiphertext),
@@ -227,4 +226,39 @@ export async function openBody(
   }
 
   return padded.slice(LENGTH_BYTES, end)
+}
+
+// ---- the keys of a first message ----------------------------------------------------------------
+//
+// Two secrets are involved, which are encapsulated to the keys that the recipient has published:
+//
+//   envelope secret   new for each envelope, and encapsulated to the signed prekey
+//   session secret    one per session, and encapsulated to a one-time prekey if there is one
+//
+// The address needs only the first, and the introduction needs both.
+
+/** The address is small, so the recipient can cheaply try each of its signed prekeys on it. */
+export function deriveAddressKey(
+  suite: Suite,
+  envelopeSecret: Uint8Array,
+  recipient: Uint8Array,
+): Promise<SealingKey> {
+  return schedule(suite, envelopeSecret, { info: concat([BOX_ADDRESS, recipient]) })
+}
+
+/**
+ * Derives the pre-shared key (PSK) through which the session secret enters the introduction's key.
+ * The sender can store the PSK, because it does not reveal that secret.
+ */
+export function introductionPsk({ hash }: Suite, sessionSecret: Uint8Array): Promise<Uint8Array> {
+  return expand(hash, sessionSecret, INTRODUCTION_PSK, [])
+}
+
+export function deriveIntroductionKey(
+  suite: Suite,
+  envelopeSecret: Uint8Array,
+  recipient: Uint8Array,
+  psk: Psk,
+): Promise<SealingKey> {
+  return schedule(suite, envelopeSecret, { info: concat([BOX_INTRODUCTION, recipient]), psk })
 }

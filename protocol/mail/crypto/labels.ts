@@ -1,9 +1,5 @@
 // Domain separation labels for mail's hashes, keys and signatures. Each label is used for only one
 // purpose, and is followed only by fixed-length data.
-//
-// *Prekeys* are public keys with which others can start a session while their owner is offline. An
-// *introduction* is the part of a first message that proves who sent it. A session is a double
-// ratchet, in which a *turn* is a run of messages that one side sends before it gets a reply.
 
 import { utf8 } from '../../core/base/bytes.ts'
 

@@ -1,12 +1,11 @@
-// Generates and erases the *prekeys* of a mailbox's owner: the keys that it publishes so that
-// others can start an encrypted session while it is offline. All senders share the *signed prekey*,
-// whereas each *one-time prekey* is used for one session.
+// Generates, stores and erases the secret prekeys of a mailbox's owner.
 //
 // Only the seeds of the keys are stored. A prekey is erased once no message for it can arrive any
-// more, and a one-time prekey is also erased as soon as it has been used. Times are in hours
-// since 1970.
+// more, and a one-time prekey is also erased as soon as it has been used. Times are in hours since
+// 1970.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Signer } from '../../core/identity/keys.ts'
@@ -16,14 +15,81 @@ import {
   MAIL_ONE_TIME_PREKEYS_MAX,
   MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
+  MAIL_REPLAY_LIST_MAX,
+  MAIL_REPLAY_LIST_PER_SENDER_MAX,
   MAIL_SIGNED_PREKEYS_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { ONE_TIME_ID_BYTES, toHour } from './layout.ts'
-import { buildTree, hashLeaf } from './merkle-tree.ts'
-import { encodeSignedFields, toSignedMessage, writeOneTime } from './prekey-publication.ts'
-import { makeRoomInReplayList } from './replay-list.ts'
-import { NO_PREKEYS, type OneTimePrekey, type Prekeys } from './stored-prekeys.ts'
+import { copiedBytes, ONE_TIME_ID_BYTES, shortList, toHour } from './layout.ts'
+import {
+  buildTree,
+  encodeSignedFields,
+  hashLeaf,
+  toSignedMessage,
+  writeOneTime,
+} from './prekey-publication.ts'
+
+// ---- the stored format --------------------------------------------------------------------------
+
+const VERSION = 1
+const SEED_CODEC = copiedBytes(SIZES.kemSeed)
+const SESSION_PREFIX_BYTES = 10
+const SENDER_PREFIX_BYTES = 6
+
+const SIGNED_PREKEY = t.record({
+  seed: SEED_CODEC,
+  madeHour: t.u32,
+  /** Senders may start sessions with the key until this hour. See also `closePrekey`. */
+  endHour: t.u32,
+  eraseHour: t.u32,
+})
+
+const ONE_TIME_PREKEY = t.record({
+  id: copiedBytes(ONE_TIME_ID_BYTES),
+  seed: SEED_CODEC,
+  eraseHour: t.u32,
+})
+
+/** The first bytes of a session's id, and of its sender's id. */
+const REPLAY_ENTRY = t.record({
+  sessionPrefix: copiedBytes(SESSION_PREFIX_BYTES),
+  senderPrefix: copiedBytes(SENDER_PREFIX_BYTES),
+  eraseHour: t.u32,
+})
+
+/**
+ * An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its
+ * `eraseHour`, when no message can need it any more.
+ */
+export const PREKEYS = t.prefixed(
+  VERSION,
+  t.record({
+    /** The newest prekey comes first, here and in `oneTime`. */
+    signed: shortList(SIGNED_PREKEY),
+    oneTime: shortList(ONE_TIME_PREKEY),
+    /** The sessions that began without a one-time prekey (see replay-list.ts). */
+    replayList: shortList(REPLAY_ENTRY),
+  }),
+)
+export type Prekeys = t.Infer<typeof PREKEYS>
+export type SignedPrekey = t.Infer<typeof SIGNED_PREKEY>
+export type OneTimePrekey = t.Infer<typeof ONE_TIME_PREKEY>
+
+export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], replayList: [] }
+
+/** The format has no flag for a closed prekey, so we store this in its `endHour`. */
+const CLOSED_HOUR = 0
+
+/** A closed signed prekey starts a session only together with a one-time prekey. */
+function closePrekey(prekey: SignedPrekey): SignedPrekey {
+  return { ...prekey, endHour: CLOSED_HOUR }
+}
+
+function isClosed({ endHour }: SignedPrekey): boolean {
+  return endHour === CLOSED_HOUR
+}
+
+// ---- generating and erasing ---------------------------------------------------------------------
 
 export interface Published {
   /** The public part, to be sent to the edge. */
@@ -195,4 +261,76 @@ export function deriveKeyPair(
   pairsBySeed.set(seed, pair)
 
   return pair
+}
+
+// ---- the replay list ----------------------------------------------------------------------------
+//
+// A first message normally uses up one of our one-time prekeys, so it can be decrypted only once.
+// If none was left, it is encrypted to the signed prekey, which all senders share. To detect a
+// replay, we then list the session until that key is erased.
+
+export function isInReplayList({ replayList }: Prekeys, sessionId: Uint8Array): boolean {
+  const prefix = sessionId.subarray(0, SESSION_PREFIX_BYTES)
+  return replayList.some(({ sessionPrefix }) => equalBytes(sessionPrefix, prefix))
+}
+
+/** Each sender may fill only a small share of the list, so that it cannot lock out the others. */
+export function hasUsedReplayListShare({ replayList }: Prekeys, sender: Uint8Array): boolean {
+  const prefix = sender.subarray(0, SENDER_PREFIX_BYTES)
+  const fromSender = replayList.filter(({ senderPrefix }) => equalBytes(senderPrefix, prefix))
+
+  return fromSender.length >= MAIL_REPLAY_LIST_PER_SENDER_MAX
+}
+
+export function addToReplayList(
+  prekeys: Prekeys,
+  signedPrekey: SignedPrekey,
+  { sessionId, sender }: { readonly sessionId: Uint8Array; readonly sender: Uint8Array },
+): Prekeys {
+  const entry = {
+    sessionPrefix: sessionId.slice(0, SESSION_PREFIX_BYTES),
+    senderPrefix: sender.slice(0, SENDER_PREFIX_BYTES),
+    eraseHour: signedPrekey.eraseHour,
+  }
+
+  return { ...prekeys, replayList: [...prekeys.replayList, entry] }
+}
+
+/** True if we cannot list another session for this key, and so would not notice its replay. */
+export function needsOneTimePrekey(prekeys: Prekeys, signedPrekey: SignedPrekey): boolean {
+  return isClosed(signedPrekey) || isReplayListFull(prekeys)
+}
+
+/** While this is true, a new session needs a one-time prekey. Call `rotatePrekeys` to end that. */
+export function isReplayListFull({ replayList }: Prekeys): boolean {
+  return replayList.length >= MAIL_REPLAY_LIST_MAX
+}
+
+/**
+ * Empties part of a full replay list, with which strangers could otherwise lock out new senders. We
+ * close the signed prekey with the most entries: it starts no more sessions without a one-time
+ * prekey, so we need its entries no longer. We must not erase it, because a flood would then
+ * destroy all other first messages that are on their way.
+ */
+function makeRoomInReplayList(prekeys: Prekeys): Prekeys {
+  if (!isReplayListFull(prekeys)) {
+    return prekeys
+  }
+
+  // An entry does not name its signed prekey, but has the same `eraseHour`, so we count by hour. If
+  // several prekeys share the busiest hour, or several hours tie, we close all of those prekeys.
+  const entryCounts = new Map<number, number>()
+  for (const { eraseHour } of prekeys.replayList) {
+    entryCounts.set(eraseHour, (entryCounts.get(eraseHour) ?? 0) + 1)
+  }
+
+  const highestCount = Math.max(...entryCounts.values())
+  const isFlooded = ({ eraseHour }: { readonly eraseHour: number }) =>
+    entryCounts.get(eraseHour) === highestCount
+
+  return {
+    ...prekeys,
+    signed: prekeys.signed.map((prekey) => (isFlooded(prekey) ? closePrekey(prekey) : prekey)),
+    replayList: prekeys.replayList.filter((entry) => !isFlooded(entry)),
+  }
 }

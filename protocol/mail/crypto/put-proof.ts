@@ -7,15 +7,12 @@
 //
 // The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope,
 // which the mailbox recognises by its id.
-//
-// A *put* is a request to store an envelope. A sender with an access key is a *contact*, and any
-// other is a *stranger*.
 
 import { checkChallenge, isAdmissionRefusal } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { SCOPE } from '../../core/admission/limits.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
-import { Writer } from '../../core/base/bytes.ts'
+import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { DAY_MS } from '../../core/base/units.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
@@ -77,7 +74,7 @@ export async function isValidAccessMac(
 }
 
 /**
- * Returns the *resource* of a stranger's proof of work, which is a hash that ties the edge's
+ * Returns the resource of a stranger's proof of work, which is a hash that ties the edge's
  * challenge to one mailbox. `audience` is the hash of the origin and the network
  * (protocol/core/admission/pass.ts).
  */
@@ -155,7 +152,7 @@ export async function isValidPrekeyProof(
   return !isMailRefusal(await verifyProofOfWork(context, proof, PREKEY_PROOF_CONTENT, nowMs))
 }
 
-export async function verifyProofOfWork(
+async function verifyProofOfWork(
   { hash, ring, mailbox, audience }: ProofContext,
   proof: Extract<Proof, { kind: 'proofOfWork' }>,
   envelope: Uint8Array,
@@ -175,4 +172,23 @@ export async function verifyProofOfWork(
   }
 
   return { sender: 'stranger', id: toEnvelopeId(digest) }
+}
+
+// ---- a stranger's source ------------------------------------------------------------------------
+
+/**
+ * Returns a number from 1 to 65,535, which differs from mailbox to mailbox. `addressHash` is a
+ * keyed hash of the address, and is undefined if the edge applies no limits per address.
+ */
+export async function senderSource(
+  hash: Hash,
+  mailbox: Uint8Array,
+  addressHash: string | undefined,
+): Promise<number | undefined> {
+  if (addressHash === undefined) {
+    return undefined
+  }
+
+  const digest = await hash.sha256(mailbox, utf8(addressHash))
+  return Math.max(1, new Reader(digest).u16())
 }

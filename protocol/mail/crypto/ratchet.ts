@@ -1,14 +1,9 @@
 // The double ratchet, which derives the key of each message in a session. seal.ts uses it to
 // encrypt, and decryption.ts to decrypt.
 //
-// A *turn* is a run of messages that one side sends before it gets a reply. Each turn gets new
-// secrets from a key encapsulation, and each message gets a new key from a hash chain. An attacker
-// who steals the state can read the rest of the current turn. Earlier messages stay secret, and
-// later ones are secret again once both sides have begun a new turn.
-//
-// A message's *header* carries the sender's new public key (its *ratchet key*), and the ciphertext
-// that encapsulates the turn's secret. Turn 0 starts the session, so its messages carry an
-// *introduction* instead, which tells the recipient who is writing.
+// Each turn gets new secrets from a key encapsulation, and each message gets a new key from a hash
+// chain. An attacker who steals the state can read the rest of the current turn. Earlier messages
+// stay secret, and later ones are secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_GAP_MAX, MAIL_LATE_ARRIVAL_MS, MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'

@@ -1,20 +1,38 @@
-// Encrypts a message to one device of a peer. `seal` is the entry point.
+// Encrypts a message to one device of a peer. `seal` is the entry point, and decryption.ts has the
+// other direction.
 //
-// If we have no usable session with that device, we start one from its *bundle*, the prekeys that
-// it has published. Until the device replies, our messages are of the kind `first`, and repeat the
-// *introduction* that proves who we are. After that, they are of the kind `later`.
+// If we have no usable session with that device, we start one from its bundle. Until the device
+// replies, our messages are of the kind `first`, and repeat the introduction. After that, they are
+// of the kind `later`. envelope.ts shows both layouts.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { concat, equalBytes } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { sealFirst, sealLater } from './encryption.ts'
-import { type MessageKind, sizeFor } from './envelope.ts'
+import {
+  ADDRESS,
+  appendPart,
+  deriveAddressKey,
+  deriveIntroductionKey,
+  deriveSaltedKey,
+  type EnvelopeSize,
+  hasKemCiphertext,
+  HEADER,
+  HEADER_BYTES,
+  LOOKUP_TAG_BYTES,
+  type MessageKind,
+  SALT_BYTES,
+  sealBody,
+  sizeFor,
+  writePreamble,
+} from './envelope.ts'
+import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
-import { nextSendingKey } from './ratchet.ts'
-import type { Session, SessionRecord } from './session.ts'
+import { computeTag, nextSendingKey, type SendingStep } from './ratchet.ts'
 import { sessionToSendOn, withSession } from './session-record.ts'
-import { initiateSession, type Sender } from './session-start.ts'
+import { encapsulateTo, initiateSession, type Sender } from './session-start.ts'
+import type { PendingIntroduction, Session, SessionRecord } from './session.ts'
 
 /** Returns true if the next `seal` starts a session. */
 export function needsBundle(sessionRecord: SessionRecord, nowMs: number): boolean {
@@ -121,4 +139,75 @@ function beginSession(
   }
 
   return initiateSession(suite, me, bundle, createdAtMs, nowMs)
+}
+
+// ---- writing the envelope -----------------------------------------------------------------------
+
+/** Encrypts a message together with our introduction, for a peer that has not replied yet. */
+async function sealFirst(
+  suite: Suite,
+  recipient: Uint8Array,
+  introduction: PendingIntroduction,
+  { session, messageKey, number }: SendingStep,
+  content: Uint8Array,
+  size: EnvelopeSize,
+): Promise<Uint8Array> {
+  const { oneTimeId, sessionCiphertext, psk, signedIntroduction, signedPrekey } = introduction
+
+  // In a later message, the lookup tag identifies the session. A first message has a random one, so
+  // that it looks the same.
+  const salt = suite.random(SALT_BYTES)
+  let envelope = writePreamble({ salt, lookupTag: suite.random(LOOKUP_TAG_BYTES) })
+
+  // Each envelope carries a new secret to the recipient's published key, for the next two parts.
+  const { ciphertext, sharedSecret: envelopeSecret } = await encapsulateTo(suite, signedPrekey)
+  envelope = concat([envelope, ciphertext])
+
+  // The address tells the recipient which session and one-time prekey to use.
+  const address = { oneTimeId, sessionCiphertext, sessionId: session.id, number }
+  const addressKey = await deriveAddressKey(suite, envelopeSecret, recipient)
+  envelope = await appendPart(addressKey, envelope, t.encode(ADDRESS, address))
+
+  const sessionPsk = { id: oneTimeId, key: psk }
+  const introductionKey = await deriveIntroductionKey(suite, envelopeSecret, recipient, sessionPsk)
+  envelopeSecret.fill(0)
+  envelope = await appendPart(introductionKey, envelope, signedIntroduction)
+
+  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
+  return sealBody(bodyKey, envelope, content, size)
+}
+
+/**
+ * Encrypts a message together with the header that advances the peer's ratchet.
+ * `recordCreatedAtMs` is when we began to store sessions with this peer.
+ */
+async function sealLater(
+  suite: Suite,
+  recordCreatedAtMs: number,
+  { session, messageKey, number }: SendingStep,
+  content: Uint8Array,
+  size: EnvelopeSize,
+): Promise<Uint8Array> {
+  const { headerKeys, turnCiphertext, ratchetKey, previousTurnLength } = session.phase
+  if (headerKeys === undefined) {
+    throw new TypeError('a later message needs header keys, which the first turn does not have')
+  }
+
+  const salt = suite.random(SALT_BYTES)
+  const lookupTag = await computeTag(suite.hash, headerKeys.tagKey, salt)
+  let envelope = writePreamble({ salt, lookupTag })
+
+  // A first message has a KEM ciphertext at this offset. If this envelope is large enough to be
+  // mistaken for one, it gets a decoy there. All KEM ciphertexts look alike, so any key will do.
+  if (hasKemCiphertext(size)) {
+    const decoy = await encapsulateTo(suite, ratchetKey)
+    envelope = concat([envelope, decoy.ciphertext])
+  }
+
+  const header = { turnCiphertext, ratchetKey, recordCreatedAtMs, number, previousTurnLength }
+  const headerKey = await deriveSaltedKey(suite, headerKeys.encryptionKey, SEAL_HEADER, salt)
+  envelope = await appendPart(headerKey, envelope, t.encode(HEADER, header, HEADER_BYTES))
+
+  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
+  return sealBody(bodyKey, envelope, content, size)
 }

@@ -2,19 +2,19 @@
 // to send in. Every function returns a new record, or the same one if nothing has changed.
 //
 // A record holds several sessions, because both sides may begin one at the same time, or lose their
-// state. The most recently used comes first. The side that begins a session repeats an
-// *introduction* in each message until it gets a reply. A *turn* is a run of messages that one side
-// sends before the other replies, and a session's `phase` says whose turn it is. Turns are
-// numbered from 0, so turn 1 is the first reply.
-//
-// All of a user's devices share one key. A session is *verified* if we know which of them is at its
-// other end, namely the one that owns the mailbox.
+// state. The most recently used comes first, and a session's `phase` says whose turn it is.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import type { Suite } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
-import { MAIL_SESSIONS_MAX } from '../limits.ts'
-import { EARLIEST_KNOWN_TIME_MS, type Session, type SessionRecord } from './session.ts'
-import { forgetOldKeys } from './skipped-keys.ts'
+import { MAIL_RECEIVING_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
+import { DEVICE_PROOF } from './labels.ts'
+import {
+  EARLIEST_KNOWN_TIME_MS,
+  type ReceivingChain,
+  type Session,
+  type SessionRecord,
+} from './session.ts'
 
 /**
  * Creates the record for a new peer, or for one whose record was lost. Its creation time tells the
@@ -147,4 +147,106 @@ export function withSession(record: SessionRecord, session: Session, nowMs: numb
   const others = record.sessions.filter(({ id }) => !equalBytes(id, session.id))
   const sessions = [session, ...others].slice(0, MAIL_SESSIONS_MAX)
   return forgetOldKeys({ ...record, sessions }, nowMs)
+}
+
+// ---- skipped keys -------------------------------------------------------------------------------
+//
+// If a message is missing, its key stays in its chain's `skipped` list, in case it arrives late.
+// For forward secrecy, and to bound the size of the record, these keys must not stay for ever.
+
+type SkippedKey = ReceivingChain['skipped'][number]
+
+/**
+ * Erases the skipped keys that have expired, the oldest ones beyond the limit, and the chains that
+ * are no longer needed. Call this once a day and commit the result. Returns the same object if
+ * there is nothing to erase.
+ */
+export function forgetOldKeys(record: SessionRecord, nowMs: number): SessionRecord {
+  const allKeys = record.sessions
+    .flatMap((session) => session.receivingChains)
+    .flatMap((chain) => chain.skipped)
+  const keysToKeep = allKeys
+    .filter(({ untilMs }) => untilMs > nowMs)
+    .sort((one, other) => one.untilMs - other.untilMs)
+    .slice(-MAIL_SKIPPED_KEYS_MAX)
+
+  const keepsAllChains = record.sessions.every(
+    ({ receivingChains }) => neededChains(receivingChains).length === receivingChains.length,
+  )
+  if (keysToKeep.length === allKeys.length && keepsAllChains) {
+    return record
+  }
+
+  const kept = new Set(keysToKeep)
+  return { ...record, sessions: record.sessions.map((session) => withOnlyKeys(session, kept)) }
+}
+
+function withOnlyKeys(session: Session, kept: ReadonlySet<SkippedKey>): Session {
+  const chains = session.receivingChains.map((chain) => ({
+    ...chain,
+    skipped: chain.skipped.filter((key) => kept.has(key)),
+  }))
+
+  return { ...session, receivingChains: neededChains(chains) }
+}
+
+/** The newest chain comes first, and is always needed. An older one is needed while it has keys. */
+function neededChains(chains: readonly ReceivingChain[]): ReceivingChain[] {
+  const needed = chains.filter((chain, index) => index === 0 || chain.skipped.length > 0)
+  return needed.slice(0, MAIL_RECEIVING_CHAINS_MAX)
+}
+
+// ---- device proofs ------------------------------------------------------------------------------
+//
+// All of a user's devices share one identity key. So we are sure of the device only in a session
+// that we began ourselves, with the prekeys from that device's mailbox. If both sides insisted on
+// such a session, each would send only in its own, and neither ratchet would ever advance.
+//
+// A device proof solves this. It is a hash of two session ids. Only the two sides of a session know
+// its id, so the sender must be in both. If the receiver has verified one of those sessions, the
+// other is now verified too.
+
+/**
+ * Returns the proof to include in our next message. It refers to another session in which the peer
+ * has written, and is undefined if there is none.
+ */
+export async function deviceProof(
+  { hash }: Suite,
+  record: SessionRecord,
+  nowMs: number,
+): Promise<Uint8Array | undefined> {
+  const sendingSession = sessionToSendOn(record, nowMs)
+  const otherSession = record.sessions.find(
+    (session) => session !== sendingSession && session.receivingChains.length > 0,
+  )
+  if (sendingSession === undefined || otherSession === undefined) {
+    return undefined
+  }
+
+  return hash.sha256(DEVICE_PROOF, otherSession.id, sendingSession.id)
+}
+
+/**
+ * Marks the session that has just received a message as verified, if the message's proof refers to
+ * a verified session.
+ */
+export async function applyDeviceProof(
+  { hash }: Suite,
+  record: SessionRecord,
+  proof: Uint8Array | undefined,
+): Promise<SessionRecord> {
+  // A record lists its most recently used session first.
+  const [receivingSession, ...others] = record.sessions
+  if (proof === undefined || receivingSession === undefined) {
+    return record
+  }
+
+  for (const verified of others.filter((session) => session.isDeviceVerified)) {
+    const expected = await hash.sha256(DEVICE_PROOF, verified.id, receivingSession.id)
+    if (equalBytes(proof, expected)) {
+      return { ...record, sessions: [{ ...receivingSession, isDeviceVerified: true }, ...others] }
+    }
+  }
+
+  return record
 }

@@ -1,11 +1,10 @@
 // Starts an encrypted session: the sender calls `initiateSession`, and the recipient
-// `acceptSession`. The recipient may be offline, so it has published *prekeys* in advance: a signed
-// prekey that all senders share, and one-time prekeys that are each used once.
+// `acceptSession`.
 //
-// The sender encapsulates a session secret to one of those prekeys, and both sides start their
-// ratchets from it. The sender proves its identity with an *introduction*, in which it signs a hash
-// of all that both sides must agree on, the *transcript*. That includes the recipient and its
-// prekeys, so an introduction cannot be forwarded to anyone else. It includes no message content.
+// The sender encapsulates a session secret to one of the recipient's prekeys, and both sides start
+// their ratchets from it. In its introduction, the sender signs the transcript. That includes the
+// recipient and its prekeys, so an introduction cannot be forwarded to anyone else. It includes no
+// message content.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -14,8 +13,7 @@ import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Signer } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_INTRODUCTION_REPEAT_MS, MAIL_LATE_ARRIVAL_MS } from '../limits.ts'
 import { DROP, type DropReason } from './drops.ts'
-import { INTRODUCTION } from './envelope.ts'
-import { introductionPsk } from './first-message-keys.ts'
+import { INTRODUCTION, introductionPsk } from './envelope.ts'
 import { SIGN_FIRST, TRANSCRIPT } from './labels.ts'
 import { ONE_TIME_ID_BYTES, SESSION_ID_BYTES, toHour, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'

@@ -1,9 +1,5 @@
 // The state of the encrypted sessions with one peer, and the format in which the host stores it.
 // The stored bytes contain secrets. All objects are immutable: a change returns a new object.
-//
-// A session is a double ratchet (ratchet.ts). A *turn* is a run of messages that one side sends
-// before it gets a reply, and each turn has its own *chain* of keys. Turn 0 is encrypted to the
-// recipient's *prekeys*, which are keys that it has published in advance.
 
 import * as t from '../../core/base/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'

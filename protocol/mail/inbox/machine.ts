@@ -11,24 +11,86 @@
 // 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement stays pending, across restarts, until the sender's mailbox stores it.
 
+import { backoffMs } from '../../core/base/backoff.ts'
+import { concat } from '../../core/base/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
-import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
-import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
-import { Acknowledger, saveSequence } from './acknowledger.ts'
-import { inboxShare, UnclaimedMessages } from './capacity.ts'
-import { type AssembledMessage, HeldParts, missingPredecessors } from './held-parts.ts'
-import { SequenceTable } from './sequence-table.ts'
-import type {
-  Arrival,
-  HeldPart,
-  InboxEffect,
-  InboxInput,
-  InboxMessage,
-  InboxSequence,
-  StoredInbox,
+import { HOUR_MS, MIB, MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import {
+  findStatus,
+  forgetBefore,
+  lastNumber,
+  type MessageHeader,
+  type Predecessor,
+  withStatus,
+} from '../envelope-content.ts'
+import {
+  MAIL_ACK_DELAY_MS,
+  MAIL_CLOCK_SKEW_MS,
+  MAIL_INBOX_BYTES_MAX,
+  MAIL_PEERS_MAX,
+  MAIL_TTL_MAX_MS,
+} from '../limits.ts'
+import {
+  type AckAttemptEnded,
+  type Arrival,
+  type HeldPart,
+  type InboxEffect,
+  type InboxInput,
+  type InboxMessage,
+  type InboxSequence,
+  messageKey,
+  partKey,
+  partKeyAt,
+  sequenceKey,
+  type StoredInbox,
 } from './types.ts'
-import { messageKey, partKey, sequenceKey } from './types.ts'
+
+/**
+ * Anybody can start a sequence, so their number is limited. At this limit, a peer's new sequence
+ * replaces its least recently used one, whose unacknowledged messages may then be delivered twice.
+ */
+export const SEQUENCES_PER_PEER_MAX = 64
+
+/** At this limit, the peer with the most sequences loses its least recently used one. */
+const SEQUENCES_MAX = 4 * MAIL_PEERS_MAX
+
+/** After this long without a message, a sequence has none left that its sender could repeat. */
+const SEQUENCE_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
+
+/** Beyond either limit, the sender with the most loses its oldest, and is asked to repeat it. */
+export const HELD_PARTS_MAX = 1_000
+const HELD_BYTES_MAX = 16 * MIB
+
+type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
+
+/** With this many unhandled messages, the host stops reading, and mail waits in the mailbox. */
+const INBOX_MESSAGES_MAX = 1_000
+
+/** Evictions reduce the unclaimed messages to this fraction of the inbox's capacity. */
+const UNCLAIMED_SHARE_MAX = 0.9
+
+/**
+ * The grace period before any unclaimed message is refused. It starts when such messages fill
+ * `share` of the inbox, and lasts `waitMs`, so that an application can add its listeners late. It
+ * restarts when one of the messages is handled, but not when more arrive, so a flood cannot extend
+ * it.
+ */
+const UNCLAIMED_GRACE = { share: 0.5, waitMs: MINUTE_MS }
+
+type Grace =
+  | { readonly kind: 'notStarted' }
+  | { readonly kind: 'running'; readonly endsAtMs: number }
+  | { readonly kind: 'over' }
+
+const ACK_RETRY_MAX_MS = HOUR_MS
+
+interface PendingAck {
+  /** `NEVER` while the request that sends it is in flight. */
+  sendAtMs: number
+  failures: number
+}
 
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64
@@ -52,8 +114,12 @@ type Verdict =
 
 export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #toDateMs: ToWallClock
-  readonly #sequences: SequenceTable
-  readonly #heldParts: HeldParts
+
+  /** The least recently used sequence comes first. */
+  readonly #sequences = new Map<string, InboxSequence>()
+
+  /** The parts of the messages that are incomplete, or that wait for an earlier message. */
+  readonly #heldParts: Map<string, HeldPart>
   /** When a held part next stops waiting for an earlier message, or is dropped. */
   #reviewHeldAtMs = NEVER
   /**
@@ -62,34 +128,55 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    */
   readonly #waiting: InboxMessage[]
   readonly #handling = new Set<InboxMessage>()
-  readonly #unclaimed = new UnclaimedMessages()
-  readonly #acks: Acknowledger
+  readonly #unclaimed = new Set<InboxMessage>()
+
+  /** Already chosen for eviction. These stay in `#unclaimed` until the host has refused them. */
+  readonly #evicted = new WeakSet<InboxMessage>()
+  #grace: Grace = { kind: 'notStarted' }
   #effects: InboxEffect[] = []
+
+  /**
+   * Each sequence has at most one pending acknowledgement. It waits a moment for further changes,
+   * is then put into the sender's mailbox, and is retried with backoff.
+   */
+  readonly #pendingAcks = new Map<InboxSequence, PendingAck>()
+  /** The sequences that have changed since the last `#sendDueAcks`. */
+  readonly #changed = new Set<InboxSequence>()
 
   /** The machine resumes the stored work at its first input. */
   constructor(stored: StoredInbox, toDateMs: ToWallClock) {
     this.#toDateMs = toDateMs
     this.#waiting = stored.messages.toSorted((one, other) => one.number - other.number)
-    this.#heldParts = new HeldParts(stored.parts)
-    this.#sequences = new SequenceTable(stored.sequences, (sequence) =>
-      this.#onSequenceForgotten(sequence),
+    this.#heldParts = new Map(stored.parts.map((held) => [partKey(held), held]))
+
+    const oldestFirst = stored.sequences.toSorted(
+      (one, other) => one.lastArrivalDateMs - other.lastArrivalDateMs,
     )
-    this.#acks = new Acknowledger(this.#sequences, this.#heldParts, (effect) =>
-      this.#effects.push(effect),
-    )
+
+    for (const sequence of oldestFirst) {
+      this.#sequences.set(sequenceKey(sequence.from, sequence.id), sequence)
+      if (sequence.isAckOwed) {
+        this.#pendingAcks.set(sequence, { sendAtMs: 0, failures: 0 })
+      }
+    }
   }
 
   /** The number of messages that the application has not handled. */
   get size(): number {
-    return this.#waiting.length + this.#handling.size + this.#unclaimed.all.size
+    return this.#waiting.length + this.#handling.size + this.#unclaimed.size
   }
 
   get hasRoom(): boolean {
-    return inboxShare([...this.#waiting, ...this.#handling, ...this.#unclaimed.all]) < 1
+    return inboxShare([...this.#waiting, ...this.#handling, ...this.#unclaimed]) < 1
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#reviewHeldAtMs, this.#unclaimed.wakeAtMs, this.#acks.wakeAtMs)
+    const graceEndsAtMs = this.#grace.kind === 'running' ? this.#grace.endsAtMs : NEVER
+    const atMs = [...this.#pendingAcks.values()].reduce(
+      (min, { sendAtMs }) => Math.min(min, sendAtMs),
+      Math.min(this.#reviewHeldAtMs, graceEndsAtMs),
+    )
+
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -106,8 +193,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#handToApplication()
     this.#evictUnclaimed(nowMs)
 
-    this.#acks.sendDue(nowMs, { isUrgent: input.kind === 'flush' })
-    this.#sequences.forgetIdle(this.#toDateMs(nowMs))
+    this.#sendDueAcks(nowMs, { isUrgent: input.kind === 'flush' })
+    this.#forgetIdleSequences(this.#toDateMs(nowMs))
 
     return this.#effects
   }
@@ -131,7 +218,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
 
       case 'ackAttemptEnded':
-        this.#acks.onAttemptEnded(input, nowMs)
+        this.#onAckAttemptEnded(input, nowMs)
         break
 
       case 'flush':
@@ -146,7 +233,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #receivePart(arrival: Arrival, dateMs: number): void {
     const { from, part, storedAtMs } = arrival
     const { number, oldestNumber, expiresAtMs } = part.header
-    const known = this.#sequences.find(from, part.header.sequenceId)
+    const known = this.#findSequence(from, part.header.sequenceId)
     const isNew = known === undefined || !hasStatus(known, number)
 
     // The sender has already reported such a message as expired, so it must not be delivered.
@@ -154,7 +241,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       return
     }
 
-    const sequence = this.#sequences.recordArrival(arrival, dateMs)
+    const sequence = this.#recordArrival(arrival, dateMs)
     forgetOldStatuses(sequence, oldestNumber)
 
     // A blocked sender's message is skipped, so that it holds up no later one. It is not
@@ -171,11 +258,11 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
 
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
-    this.#acks.markChanged(sequence)
+    this.#changed.add(sequence)
 
     if (isNew) {
       const held = { from, part, storedAtMs }
-      this.#heldParts.add(held)
+      this.#heldParts.set(partKey(held), held)
       this.#effects.push({ kind: 'savePart', key: partKey(held), value: held })
     }
   }
@@ -185,7 +272,11 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     const dateMs = this.#toDateMs(nowMs)
     let nextReviewDateMs = NEVER
 
-    for (const held of this.#heldParts.inOrder()) {
+    const inOrder = [...this.#heldParts.values()].sort(
+      (one, other) => one.part.header.number - other.part.header.number,
+    )
+
+    for (const held of inOrder) {
       const verdict = this.#judge(held, dateMs)
       if (verdict.kind === 'wait') {
         nextReviewDateMs = Math.min(nextReviewDateMs, verdict.untilDateMs)
@@ -206,7 +297,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   /** A message is accepted once it is complete, and each earlier one has arrived or expired. */
   #judge(held: HeldPart, dateMs: number): Verdict {
     const { header } = held.part
-    const sequence = this.#sequences.find(held.from, header.sequenceId)
+    const sequence = this.#findSequence(held.from, header.sequenceId)
     if (sequence === undefined || hasStatus(sequence, header.number)) {
       return { kind: 'drop' }
     }
@@ -217,7 +308,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       .filter((expiresAtMs) => expiresAtMs > dateMs)
     const isItsTurn = awaitedExpiries.length === 0
 
-    const assembled = isItsTurn ? this.#heldParts.assemble(held) : undefined
+    const assembled = isItsTurn ? this.#assemble(held) : undefined
     if (assembled !== undefined) {
       return { kind: 'accept', sequence, assembled }
     }
@@ -231,12 +322,27 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     return { kind: 'wait', untilDateMs: Math.min(allExpiredDateMs, dropDateMs) }
   }
 
+  /** Joins a part with the others of its message. Returns undefined while any is missing. */
+  #assemble({ from, part }: HeldPart): AssembledMessage | undefined {
+    const pieces = Array.from({ length: part.count }, (_, index) =>
+      this.#heldParts.get(partKeyAt(from, part.header, index)),
+    )
+    if (!pieces.every((piece) => piece !== undefined)) {
+      return undefined
+    }
+
+    return {
+      data: concat(pieces.map((piece) => piece.part.bytes)),
+      storedAtMs: Math.max(...pieces.map(({ storedAtMs }) => storedAtMs)),
+    }
+  }
+
   #accept(sequence: InboxSequence, { from, part }: HeldPart, assembled: AssembledMessage): void {
     const { id, number, priority } = part.header
 
     // For the sender, a message is delivered once this device has stored it.
     sequence.ranges = withStatus(sequence.ranges, number, 'delivered')
-    this.#acks.markChanged(sequence)
+    this.#changed.add(sequence)
 
     const message = { from, sequenceId: sequence.id, number, id, priority, ...assembled }
     this.#waiting.push(message)
@@ -247,20 +353,20 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    * Evicts held parts beyond the limits. The next acknowledgement asks the sender to repeat them.
    */
   #limitHeld(): void {
-    while (this.#heldParts.isOverLimit) {
-      const held = this.#heldParts.chooseEviction()
+    while (shareOfLimit([...this.#heldParts.values()]) > 1) {
+      const held = oldestOfHeaviestSender(this.#heldParts.values(), shareOfLimit)
       this.#removePart(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
-      const sequence = this.#sequences.find(held.from, held.part.header.sequenceId)
+      const sequence = this.#findSequence(held.from, held.part.header.sequenceId)
       if (sequence !== undefined) {
-        this.#acks.markChanged(sequence)
+        this.#changed.add(sequence)
       }
     }
   }
 
   #removePart(held: HeldPart): void {
-    this.#heldParts.delete(held)
+    this.#heldParts.delete(partKey(held))
     this.#effects.push({ kind: 'deletePart', key: partKey(held) })
   }
 
@@ -280,31 +386,191 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #finishMessage(message: InboxMessage, status: 'handled' | 'refused'): void {
     this.#handling.delete(message)
-    this.#unclaimed.finish(message, status)
+    const wasUnclaimed = this.#unclaimed.delete(message)
+
+    // The application has added a listener late, so we give it time to add more.
+    if (wasUnclaimed && status === 'handled') {
+      this.#grace = { kind: 'notStarted' }
+    }
+
     this.#effects.push({ kind: 'deleteMessage', key: messageKey(message.from, message) })
 
-    const sequence = this.#sequences.find(message.from, message.sequenceId)
+    const sequence = this.#findSequence(message.from, message.sequenceId)
     if (sequence !== undefined && findStatus(sequence.ranges, message.number) === 'delivered') {
       sequence.ranges = withStatus(sequence.ranges, message.number, status)
-      this.#acks.markChanged(sequence)
+      this.#changed.add(sequence)
     }
   }
 
-  /** Makes room in a full inbox by refusing unclaimed messages, once their grace period is over. */
+  /**
+   * Anybody can send messages that nobody listens for, so those must not keep other mail out for
+   * good. Once their grace period is over, a full inbox refuses some, until the rest fit their
+   * share.
+   */
   #evictUnclaimed(nowMs: number): void {
-    this.#unclaimed.updateGrace(nowMs)
-    if (!this.#unclaimed.isGraceOver || this.hasRoom) {
+    this.#updateGrace(nowMs)
+    if (this.#grace.kind !== 'over' || this.hasRoom) {
       return
     }
 
-    for (const message of this.#unclaimed.chooseEvictions()) {
+    const remaining = new Set([...this.#unclaimed].filter((message) => !this.#evicted.has(message)))
+    while (inboxShare([...remaining]) > UNCLAIMED_SHARE_MAX) {
+      // The sender whose messages fill the most of the inbox loses its oldest one.
+      const message = oldestOfHeaviestSender(remaining, inboxShare)
+      remaining.delete(message)
+      this.#evicted.add(message)
       this.#effects.push({ kind: 'evict', message })
     }
   }
 
-  #onSequenceForgotten(sequence: InboxSequence): void {
-    this.#acks.forget(sequence)
-    this.#effects.push({ kind: 'deleteSequence', key: sequenceKey(sequence.from, sequence.id) })
+  #updateGrace(nowMs: number): void {
+    const isPiledUp = inboxShare([...this.#unclaimed]) >= UNCLAIMED_GRACE.share
+
+    if (!isPiledUp) {
+      this.#grace = { kind: 'notStarted' }
+    } else if (this.#grace.kind === 'notStarted') {
+      this.#grace = { kind: 'running', endsAtMs: nowMs + UNCLAIMED_GRACE.waitMs }
+    } else if (this.#grace.kind === 'running' && this.#grace.endsAtMs <= nowMs) {
+      this.#grace = { kind: 'over' }
+    }
+  }
+
+  // ---- acknowledgements -------------------------------------------------------------------------
+
+  /** Records the changes, and sends what is due. Urgency skips the delay and the backoff. */
+  #sendDueAcks(nowMs: number, { isUrgent }: { readonly isUrgent: boolean }): void {
+    for (const sequence of this.#changed) {
+      sequence.revision += 1
+      sequence.isAckOwed = true
+      this.#effects.push(saveSequence(sequence))
+
+      if (!this.#pendingAcks.has(sequence)) {
+        this.#pendingAcks.set(sequence, { sendAtMs: nowMs + MAIL_ACK_DELAY_MS, failures: 0 })
+      }
+    }
+
+    this.#changed.clear()
+
+    for (const [sequence, pending] of this.#pendingAcks) {
+      const isInFlight = pending.sendAtMs === NEVER
+      if (!isInFlight && (isUrgent || pending.sendAtMs <= nowMs)) {
+        pending.sendAtMs = NEVER
+        this.#sendAck(sequence)
+      }
+    }
+  }
+
+  #onAckAttemptEnded({ from, sequenceId, revision, isDone }: AckAttemptEnded, nowMs: number): void {
+    const sequence = this.#findSequence(from, sequenceId)
+    const pending = sequence && this.#pendingAcks.get(sequence)
+    if (sequence === undefined || pending === undefined) {
+      return
+    }
+
+    if (isDone && revision === sequence.revision) {
+      sequence.isAckOwed = false
+      this.#pendingAcks.delete(sequence)
+      this.#effects.push(saveSequence(sequence))
+      return
+    }
+
+    // The attempt has failed, or the sequence has changed meanwhile.
+    pending.failures = isDone ? 0 : pending.failures + 1
+    pending.sendAtMs = nowMs + backoffMs(pending.failures, MAIL_ACK_DELAY_MS, ACK_RETRY_MAX_MS)
+  }
+
+  #sendAck(sequence: InboxSequence): void {
+    const { id, revision, ranges } = sequence
+    const acknowledgement = { sequenceId: id, revision, hasGap: this.#hasGap(sequence), ranges }
+
+    this.#effects.push({ kind: 'sendAck', sequence: { ...sequence }, acknowledgement })
+  }
+
+  /** Returns true if the sender should repeat its messages, because one of them is missing. */
+  #hasGap(sequence: InboxSequence): boolean {
+    const { from, id, highestSeenNumber, ranges } = sequence
+    const lastWithStatus = lastNumber(ranges)
+    if (highestSeenNumber <= lastWithStatus) {
+      return false
+    }
+
+    // The newest message has no status yet. That is fine if it only waits for its own parts.
+    const newest = { sequenceId: id, number: highestSeenNumber }
+    const firstPart = this.#heldParts.get(partKeyAt(from, newest, 0))
+    return (
+      firstPart === undefined || missingPredecessors(firstPart.part.header, sequence).length > 0
+    )
+  }
+
+  // ---- sequences --------------------------------------------------------------------------------
+
+  #findSequence(from: PeerId, id: string): InboxSequence | undefined {
+    return this.#sequences.get(sequenceKey(from, id))
+  }
+
+  /** Finds or creates the sequence of an arrival, and marks it as the most recently used. */
+  #recordArrival({ from, device, accessKey, part }: Arrival, dateMs: number): InboxSequence {
+    const { sequenceId: id, ackKey, number } = part.header
+    // Each message says which device gets our acknowledgements, and has the keys for mailing them.
+    const ackDestination = { device, accessKey, ackKey }
+
+    let sequence = this.#findSequence(from, id)
+    if (sequence === undefined) {
+      this.#makeRoomForSequence(from)
+      sequence = {
+        from,
+        id,
+        ...ackDestination,
+        highestSeenNumber: number,
+        lastArrivalDateMs: dateMs,
+        revision: 0,
+        isAckOwed: false,
+        ranges: [],
+      }
+    } else if (number >= sequence.highestSeenNumber) {
+      // Only the newest message decides where acknowledgements go, so that a late one cannot bring
+      // back an old key.
+      Object.assign(sequence, ackDestination)
+      sequence.highestSeenNumber = number
+    }
+
+    sequence.lastArrivalDateMs = dateMs
+
+    // Inserting the sequence again moves it to the end of the map.
+    const key = sequenceKey(from, id)
+    this.#sequences.delete(key)
+    this.#sequences.set(key, sequence)
+
+    return sequence
+  }
+
+  #forgetIdleSequences(dateMs: number): void {
+    for (const sequence of this.#sequences.values()) {
+      if (dateMs < sequence.lastArrivalDateMs + SEQUENCE_IDLE_MS) {
+        return // All further sequences were used even more recently.
+      }
+
+      this.#forgetSequence(sequence)
+    }
+  }
+
+  #makeRoomForSequence(peer: PeerId): void {
+    const all = [...this.#sequences.values()]
+    const fromPeer = all.filter(({ from }) => from === peer)
+
+    if (fromPeer.length >= SEQUENCES_PER_PEER_MAX) {
+      this.#forgetSequence(fromPeer[0] as InboxSequence)
+    } else if (all.length >= SEQUENCES_MAX) {
+      this.#forgetSequence(oldestOfHeaviestSender(all, (sequences) => sequences.length))
+    }
+  }
+
+  #forgetSequence(sequence: InboxSequence): void {
+    const key = sequenceKey(sequence.from, sequence.id)
+    this.#sequences.delete(key)
+    this.#pendingAcks.delete(sequence)
+    this.#changed.delete(sequence)
+    this.#effects.push({ kind: 'deleteSequence', key })
   }
 }
 
@@ -332,4 +598,37 @@ function hasExpiredInMailbox(expiresAtMs: number, dateMs: number): boolean {
   }
 
   return overdueMs >= CLOCK_TOLERANCE_MS
+}
+
+/** Returns the earlier messages that this one must wait for, until they arrive or expire. */
+function missingPredecessors(header: MessageHeader, sequence: InboxSequence): Predecessor[] {
+  const lastReceived = lastNumber(sequence.ranges)
+  return header.predecessors.filter(({ number }) => number > lastReceived)
+}
+
+/** Returns the fraction of the available space that these parts take, by number or by size. */
+function shareOfLimit(parts: readonly HeldPart[]): number {
+  const bytes = parts.reduce((sum, { part }) => sum + part.bytes.length, 0)
+  return Math.max(parts.length / HELD_PARTS_MAX, bytes / HELD_BYTES_MAX)
+}
+
+/** Returns the fraction of the inbox that these messages take, by number or by size. */
+function inboxShare(messages: readonly InboxMessage[]): number {
+  const bytes = messages.reduce((sum, { data }) => sum + data.length, 0)
+  return Math.max(messages.length / INBOX_MESSAGES_MAX, bytes / MAIL_INBOX_BYTES_MAX)
+}
+
+/** Chooses what to evict, so that whoever has filled a shared space makes room in it. */
+function oldestOfHeaviestSender<Item extends { readonly from: PeerId }>(
+  items: Iterable<Item>,
+  weigh: (group: readonly Item[]) => number,
+): Item {
+  const groups = [...Map.groupBy(items, ({ from }) => from).values()]
+  const [heaviest] = groups.sort((one, other) => weigh(other) - weigh(one))
+
+  return heaviest?.[0] as Item
+}
+
+export function saveSequence(sequence: InboxSequence): InboxEffect {
+  return { kind: 'saveSequence', key: sequenceKey(sequence.from, sequence.id), value: sequence }
 }

@@ -2,8 +2,7 @@
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import type { Acknowledgement, StatusRange } from '../acknowledgement.ts'
-import type { Part } from '../envelope-content.ts'
+import type { Acknowledgement, Part, StatusRange } from '../envelope-content.ts'
 
 export interface InboxSequence {
   /** The sender's identity. */

@@ -16,16 +16,21 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
 import { toMapKey } from '../../core/base/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { MIB, NEVER } from '../../core/base/units.ts'
+import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import { HOUR_MS, MIB, NEVER } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../put-request.ts'
-import type { MailboxConfig } from './config.ts'
-import { CURSOR_CODEC, ReadPosition, SEQ_LIMIT } from './cursor.ts'
+import { CURSOR_CODEC, OwnerConnection, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex } from './envelope-index.ts'
-import { mailboxGauges } from './gauges.ts'
 import { MAILBOX_FULL_RETRY_MS, MAILBOX_PAGE_ENVELOPES_MAX } from './limits.ts'
-import { OwnerConnection } from './owner-connection.ts'
-import { allowedTtlMs, checkSizes, computeExpiry, PutRateLimits, refused } from './put-limits.ts'
+import {
+  allowedTtlMs,
+  checkSizes,
+  computeExpiry,
+  type MailboxConfig,
+  PutRateLimits,
+  refused,
+} from './put-limits.ts'
 import type {
   Amount,
   EnvelopeEntry,
@@ -189,7 +194,27 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    */
   gauges(nowMs: number): Metrics {
     this.#retireExpired(nowMs)
-    return mailboxGauges(this.#counts, this.#index, this.#awaitingDeletion.values())
+    const gauges: Metrics = { ...this.#counts, bytes: this.#index.usage.total.bytes }
+
+    // Accepted envelopes have no stored counter. Each one is either still here or has been deleted.
+    for (const priority of PRIORITIES) {
+      const depth = this.#index.count(priority)
+      const deleted = (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
+      addMetric(gauges, `depth ${priority}`, depth)
+      addMetric(gauges, `accepted ${priority}`, depth + deleted)
+    }
+
+    // These have left the index, but have not been deleted and counted yet.
+    for (const { priority } of this.#awaitingDeletion.values()) {
+      addMetric(gauges, `accepted ${priority}`)
+    }
+
+    const oldestOfEach = PRIORITIES.flatMap((priority) => this.#index.first(priority, 0)?.storedAtMs ?? [])
+    if (oldestOfEach.length > 0) {
+      addMetric(gauges, `oldestHour ${Math.floor(Math.min(...oldestOfEach) / HOUR_MS)}`)
+    }
+
+    return gauges
   }
 
   /** The host calls this for puts with invalid proofs, which never reach the machine. */

@@ -1,7 +1,9 @@
-// Checks the size and the lifetime of a put's envelope, and enforces the senders' rate limits.
+// The limits that a put must meet: the size and lifetime of its envelope, its sender's rate limit,
+// and its share of the mailbox's space. Contacts have higher limits than strangers.
 
-import { FULL_BUCKET, take } from '../../core/base/token-bucket.ts'
-import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
+import { DAY_MS, HOUR_MS, KIB, MIB } from '../../core/base/units.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import {
   MAIL_ENVELOPE_BYTES_MAX,
@@ -11,9 +13,49 @@ import {
   MAIL_TTL_MS,
 } from '../limits.ts'
 import type { MailRefusal } from '../put-request.ts'
-import type { MailboxConfig } from './config.ts'
-import { MAILBOX_SMALL_BYTES_MAX } from './quotas.ts'
-import type { Put, Refused, SenderKind } from './types.ts'
+import type { Amount, EnvelopeEntry, Put, Refused, SenderKind } from './types.ts'
+
+export interface MailboxConfig {
+  readonly envelopesMax: number
+  readonly bytesMax: number
+  readonly rates: Readonly<Record<SenderKind, { readonly envelopes: Rate; readonly bytes: Rate }>>
+}
+
+export const MAILBOX_LIMITS = {
+  MAILBOX_MESSAGES_MAX: 10_000,
+  MAILBOX_BYTES_MAX: 64 * MIB,
+  MAILBOX_CONTACTS_PER_SECOND: 100,
+  MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 * MIB,
+  MAILBOX_STRANGERS_PER_SECOND: 1,
+  MAILBOX_STRANGERS_BYTES_PER_SECOND: 64 * KIB,
+}
+
+export function mailboxConfig(limits = MAILBOX_LIMITS): MailboxConfig {
+  const rate = (perSecond: number, burstSeconds: number): Rate => ({
+    perSecond,
+    burst: perSecond * burstSeconds,
+  })
+
+  return {
+    envelopesMax: limits.MAILBOX_MESSAGES_MAX,
+    bytesMax: limits.MAILBOX_BYTES_MAX,
+    rates: {
+      // The bursts allow for a busy conversation, or for an outbox that filled up during an outage.
+      contact: {
+        envelopes: rate(limits.MAILBOX_CONTACTS_PER_SECOND, 10),
+        bytes: rate(limits.MAILBOX_CONTACTS_BYTES_PER_SECOND, 8),
+      },
+      // A stranger needs about a second to compute each proof of work, so this rate does not
+      // slow down an honest sender.
+      stranger: {
+        envelopes: rate(limits.MAILBOX_STRANGERS_PER_SECOND, 50),
+        bytes: rate(limits.MAILBOX_STRANGERS_BYTES_PER_SECOND, 32),
+      },
+    },
+  }
+}
+
+// ---- sizes, lifetimes and rates -----------------------------------------------------------------
 
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
@@ -124,6 +166,115 @@ export class PutRateLimits {
     for (const [bucketKey, { envelopesFullAtMs, bytesFullAtMs }] of this.#buckets) {
       if (Math.max(envelopesFullAtMs, bytesFullAtMs) <= nowMs) {
         this.#buckets.delete(bucketKey)
+      }
+    }
+  }
+}
+
+// ---- quotas -------------------------------------------------------------------------------------
+//
+// A mailbox's space is divided, so that neither unimportant mail nor strangers can fill all of it.
+// Stored envelopes are never evicted to make room, because their senders have had a confirmation.
+
+/**
+ * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for
+ * more urgent messages.
+ */
+export const MAILBOX_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
+/** The share of a mailbox that all strangers together can fill, at any priority. */
+const MAILBOX_STRANGERS_SHARE = 0.25
+/** The share of the strangers' space that messages from one network address can fill. */
+const MAILBOX_SOURCE_SHARE = 0.25
+/** Envelopes above this size count as large. A short first message is padded to this size. */
+const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
+/** The share of the strangers' space that large envelopes can fill. */
+const MAILBOX_LARGE_SHARE = 0.5
+
+type QuotaFields = Pick<EnvelopeEntry, 'priority' | 'sender' | 'source' | 'bytes'>
+
+const NOTHING: Amount = { envelopes: 0, bytes: 0 }
+
+/**
+ * A group of envelopes that share a quota. There are groups for each priority (including all lower
+ * ones), for all envelopes from strangers, for large envelopes from strangers, and for each network
+ * address.
+ */
+type Group = Priority | 'strangers' | 'large' | number
+
+interface Quota {
+  readonly group: Group
+  /** The fraction of the mailbox that the group can fill. */
+  readonly share: number
+}
+
+/**
+ * Returns the quotas that apply to an envelope. It counts towards its own priority and every more
+ * urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space
+ * reserved for urgent messages.
+ */
+function listQuotas({ priority, sender, source, bytes }: QuotaFields): Quota[] {
+  // `PRIORITIES` begins with the most urgent one.
+  const countsAs = sender === 'stranger' ? 'low' : priority
+  const priorities = PRIORITIES.slice(0, PRIORITIES.indexOf(countsAs) + 1)
+  const quotas = priorities.map((group): Quota => ({ group, share: MAILBOX_SHARES[group] }))
+
+  if (sender !== 'stranger') {
+    return quotas
+  }
+
+  quotas.push({ group: 'strangers', share: MAILBOX_STRANGERS_SHARE })
+
+  if (source !== undefined) {
+    quotas.push({ group: source, share: MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE })
+  }
+
+  if (bytes > MAILBOX_SMALL_BYTES_MAX) {
+    quotas.push({ group: 'large', share: MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE })
+  }
+
+  return quotas
+}
+
+/** Tracks how much of the mailbox each group of envelopes fills. */
+export class Usage {
+  readonly #groups = new Map<Group, Amount>()
+
+  /** Every envelope counts towards the most urgent priority, so that group holds the total. */
+  get total(): Amount {
+    return this.#groups.get('critical') ?? NOTHING
+  }
+
+  /**
+   * Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in
+   * the smallest mailbox.
+   */
+  hasRoomFor(entry: QuotaFields, { envelopesMax, bytesMax }: MailboxConfig): boolean {
+    return listQuotas(entry).every(({ group, share }) => {
+      const used = this.#groups.get(group)
+      if (used === undefined) {
+        return true
+      }
+
+      return (
+        used.envelopes + 1 <= envelopesMax * share && used.bytes + entry.bytes <= bytesMax * share
+      )
+    })
+  }
+
+  add(entry: QuotaFields): void {
+    for (const { group } of listQuotas(entry)) {
+      const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
+      this.#groups.set(group, { envelopes: envelopes + 1, bytes: bytes + entry.bytes })
+    }
+  }
+
+  remove(entry: QuotaFields): void {
+    for (const { group } of listQuotas(entry)) {
+      const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
+      if (envelopes === 1) {
+        this.#groups.delete(group)
+      } else {
+        this.#groups.set(group, { envelopes: envelopes - 1, bytes: bytes - entry.bytes })
       }
     }
   }

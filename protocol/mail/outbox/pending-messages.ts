@@ -13,7 +13,7 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { findStatus, type MessageStatus, type StatusRange } from '../acknowledgement.ts'
+import { findStatus, type MessageStatus, type StatusRange } from '../envelope-content.ts'
 import { MAIL_DEVICES_MAX, MAIL_TTL_MS } from '../limits.ts'
 import {
   EXPIRED,

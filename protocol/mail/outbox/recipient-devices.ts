@@ -1,28 +1,50 @@
 // The devices of one recipient, as a sequence sees them. This class keeps that set in line with the
-// edge's list, passes news on to each device, and issues their ack keys.
+// edge's list, passes news on to each device, and issues their ack keys. A stale list is fetched as
+// soon as possible, and any other at growing intervals.
 //
 // Each device gets its own random key along with the messages. A key can confirm only the messages
 // that were sent with it, so a device cannot confirm a message that it never got.
 
+import { backoffMs } from '../../core/base/backoff.ts'
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'
-import { HOUR_MS, KIB } from '../../core/base/units.ts'
+import { HOUR_MS, KIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { lastNumber } from '../acknowledgement.ts'
-import { ACK_KEY_BYTES, MAIL_DEVICES_MAX, MAIL_ENVELOPE_SIZES } from '../limits.ts'
-import { DeviceListStatus } from './device-list.ts'
+import { lastNumber } from '../envelope-content.ts'
+import {
+  ACK_KEY_BYTES,
+  MAIL_DEVICE_CACHE_MS,
+  MAIL_DEVICES_MAX,
+  MAIL_ENVELOPE_SIZES,
+  MAIL_RETRY_BASE_MS,
+  MAIL_RETRY_MAX_MS,
+} from '../limits.ts'
 import { DeviceProgress } from './device-progress.ts'
 import type { PendingMessages } from './pending-messages.ts'
 import type {
   AckKey,
   AckReceived,
   DeviceInput,
+  DeviceListRecord,
   Listing,
   OutboxMessage,
   OutboxOptions,
   PutEnded,
   SequenceRecord,
 } from './types.ts'
+
+/** A recipient that has only just connected may have no mailbox yet, so we ask a few times. */
+const NEW_MAILBOX_POLLS_MAX = 6
+const NEW_MAILBOX_POLL_MS = 1_000
+/** The pause before a refresh is this many times the age of the newest message, up to a maximum. */
+const REFRESH_PAUSE_FACTOR = 30
+const REFRESH_PAUSE_MAX_MS = 6 * HOUR_MS
+
+interface NewestMessage {
+  readonly number: number
+  readonly addedDateMs: number
+  readonly isAcknowledged: boolean
+}
 
 /** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
 const ACK_KEYS_MAX = 64
@@ -37,7 +59,6 @@ const RESEND_RATE: Rate = { burst: 2 * MAIL_DEVICES_MAX, perSecond: 1_000 / (6 *
 const FULL_COST_BYTES = 64 * KIB
 
 export class RecipientDevices {
-  readonly list: DeviceListStatus
   /** The newest comes first. */
   ackKeys: readonly AckKey[]
   readonly #resendLimit = new RateLimiter()
@@ -47,8 +68,17 @@ export class RecipientDevices {
   readonly #options: OutboxOptions
   #maybeOnRemovedThrough = 0
 
+  readonly list: DeviceListRecord
+  isListStale = false
+  /** The request in flight, with the number of our newest message when it began. */
+  #listRequest: { readonly newestAtStart: number } | undefined
+  #retryFetchAtMs = 0
+  #failedFetches = 0
+  #answersWithoutDevices = 0
+
   constructor(record: SequenceRecord, messages: PendingMessages, options: OutboxOptions) {
-    this.list = new DeviceListStatus(record)
+    const { listVersion, listedDateMs, listedThrough } = record
+    this.list = { listVersion, listedDateMs, listedThrough }
     this.ackKeys = record.keys
     this.#recipient = record.to
     this.#messages = messages
@@ -71,7 +101,7 @@ export class RecipientDevices {
    */
   get onAllDevicesThrough(): number {
     const acknowledged = this.all.map((device) => device.acknowledgedThrough)
-    return Math.min(this.list.record.listedThrough, ...acknowledged)
+    return Math.min(this.list.listedThrough, ...acknowledged)
   }
 
   /** The last message for which we would accept an acknowledgement from any device. */
@@ -118,37 +148,9 @@ export class RecipientDevices {
     return device.id === this.#recipient
   }
 
-  /**
-   * Adds and removes devices to match the edge's list. Returns the number of the last message that
-   * was added before we asked for the list, which may be out of date for later ones.
-   */
-  onListFetched(listing: Listing, nowMs: number): number {
-    const placeholderId = this.#recipient
-    const listedIds = isSignedOut(listing) ? [placeholderId] : listing.devices
-
-    for (const device of this.all) {
-      if (!listedIds.includes(device.id)) {
-        this.#remove(device)
-      }
-    }
-
-    for (const id of listedIds.filter((id) => !this.#devices.has(id))) {
-      this.#add(id)
-    }
-
-    const isEmpty = listing.devices.length === 0
-    const result = {
-      version: isEmpty ? undefined : listing.version,
-      isEmpty,
-      hasUsableDevice: this.#devices.size > 0,
-      newestNumber: this.#messages.newestNumber,
-    }
-    return this.list.onFetched(result, nowMs, this.#options.toDateMs(nowMs))
-  }
-
   /** A new message needs a list of devices, and is a reason to retry a mailbox that has refused. */
   onMessageAdded(): void {
-    this.list.onMessageAdded()
+    this.requireList()
 
     for (const device of this.all) {
       device.retryIfRefused()
@@ -156,7 +158,8 @@ export class RecipientDevices {
   }
 
   endBackoffs(): void {
-    this.list.endBackoff()
+    this.#retryFetchAtMs = 0
+    this.#failedFetches = 0
 
     for (const device of this.all) {
       device.retryAtMs = 0
@@ -229,8 +232,8 @@ export class RecipientDevices {
 
     // A refused message fails only once we know that the recipient has no further device.
     const lastRefused = ranges.findLast(({ status }) => status === 'refused')?.through ?? 0
-    if (Math.min(lastRefused, acknowledgedThrough) > this.list.record.listedThrough) {
-      this.list.markStale()
+    if (Math.min(lastRefused, acknowledgedThrough) > this.list.listedThrough) {
+      this.isListStale = true
     }
 
     return { device: key.device, acknowledgedThrough }
@@ -243,15 +246,16 @@ export class RecipientDevices {
       return
     }
 
-    if (outcome.kind === 'stored') {
-      this.list.onMailStored(device.putInFlight.newestAtStart, this.#options.toDateMs(nowMs))
+    // The edge stores mail only if it names the current version, so our list is still right.
+    if (outcome.kind === 'stored' && this.list.listVersion !== undefined) {
+      this.#markListCurrent(device.putInFlight.newestAtStart, this.#options.toDateMs(nowMs))
     }
 
     // Unless the refusal was for lack of space, the device may have been replaced by another.
     const mayBeGone =
       outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
     if (mayBeGone || outcome.kind === 'devicesChanged') {
-      this.list.markStale()
+      this.isListStale = true
     }
 
     device.onPutEnded(outcome, this.#messages.newestNumber, nowMs, this.#options.random)
@@ -263,7 +267,7 @@ export class RecipientDevices {
     if (kind === 'resendNeeded') {
       device?.forgetStored()
     } else if (device === undefined) {
-      this.list.markStale()
+      this.isListStale = true
     }
   }
 
@@ -272,7 +276,7 @@ export class RecipientDevices {
    * that were added since we last checked the list. Earlier ones count as acknowledged.
    */
   #add(id: PeerId): void {
-    const { listedThrough } = this.list.record
+    const { listedThrough } = this.list
     const acknowledgedThrough = Math.min(listedThrough, this.#messages.deliveredThrough)
     const record = { id, acknowledgedThrough, storedThrough: 0, repeatDateMs: undefined }
 
@@ -284,7 +288,7 @@ export class RecipientDevices {
    * others, so we retire all keys.
    */
   #remove(removed: DeviceProgress): void {
-    const { listedThrough } = this.list.record
+    const { listedThrough } = this.list
 
     for (const key of this.ackKeys.filter(({ isRetired }) => !isRetired)) {
       // The device was removed at some time since we last checked the list. An old key may
@@ -312,6 +316,108 @@ export class RecipientDevices {
       const { maybeReachedThrough } = removed
       this.#maybeOnRemovedThrough = Math.max(this.#maybeOnRemovedThrough, maybeReachedThrough)
     }
+  }
+
+  // ---- fetching the list ------------------------------------------------------------------------
+
+  /** True once we have asked so often in vain that the recipient must have no mailbox. */
+  get hasNoMailbox(): boolean {
+    return this.#answersWithoutDevices >= NEW_MAILBOX_POLLS_MAX
+  }
+
+  /** A message needs a list. If we have none and none is on its way, one must be fetched. */
+  requireList(): void {
+    if (this.list.listVersion === undefined && this.#listRequest === undefined) {
+      this.isListStale = true
+    }
+  }
+
+  /** Returns when to fetch the list. `refreshAtMs` applies if nothing suggests that it is wrong. */
+  nextFetchAtMs(refreshAtMs: number): number {
+    if (this.#listRequest !== undefined) {
+      return NEVER
+    }
+
+    return this.isListStale ? this.#retryFetchAtMs : Math.max(this.#retryFetchAtMs, refreshAtMs)
+  }
+
+  /** Returns when a routine refresh is due. The older the newest message, the longer the pause. */
+  refreshDateMs(newest: NewestMessage): number {
+    const { listedDateMs, listedThrough } = this.list
+
+    // There is no hurry if every message has arrived, and our list is newer than all of them.
+    if (newest.isAcknowledged && listedThrough >= newest.number) {
+      return listedDateMs + REFRESH_PAUSE_MAX_MS
+    }
+
+    const ageWhenListedMs = Math.max(0, listedDateMs - newest.addedDateMs)
+    const pauseMs = Math.min(REFRESH_PAUSE_FACTOR * ageWhenListedMs, REFRESH_PAUSE_MAX_MS)
+    return listedDateMs + Math.max(MAIL_DEVICE_CACHE_MS, pauseMs)
+  }
+
+  onFetchStarted(): void {
+    this.#listRequest = { newestAtStart: this.#messages.newestNumber }
+  }
+
+  onFetchFailed(nowMs: number): void {
+    const { random } = this.#options
+    const delayMs = backoffMs(this.#failedFetches, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
+    this.#listRequest = undefined
+    this.#failedFetches += 1
+    this.#retryFetchAtMs = nowMs + delayMs
+  }
+
+  /**
+   * Adds and removes devices to match the edge's list. Returns the number of the last message that
+   * was added before we asked for the list, which may be out of date for later ones.
+   */
+  onListFetched(listing: Listing, nowMs: number): number {
+    const placeholderId = this.#recipient
+    const listedIds = isSignedOut(listing) ? [placeholderId] : listing.devices
+
+    for (const device of this.all) {
+      if (!listedIds.includes(device.id)) {
+        this.#remove(device)
+      }
+    }
+
+    for (const id of listedIds.filter((id) => !this.#devices.has(id))) {
+      this.#add(id)
+    }
+
+    const isEmpty = listing.devices.length === 0
+    const newestAtStart = this.#listRequest?.newestAtStart ?? 0
+    this.#listRequest = undefined
+    this.#failedFetches = 0
+    this.list.listVersion = isEmpty ? undefined : listing.version
+    this.#markListCurrent(newestAtStart, this.#options.toDateMs(nowMs))
+
+    // An empty list can make messages fail, so the newer ones need an answer of their own.
+    const hasNewerMessages = this.#messages.newestNumber > newestAtStart
+    this.isListStale = isEmpty && hasNewerMessages
+
+    // The placeholder for the next login counts as a device that we can send to.
+    if (this.#devices.size > 0) {
+      this.#answersWithoutDevices = 0
+    } else {
+      this.#pollForNewMailbox(nowMs)
+    }
+
+    return newestAtStart
+  }
+
+  #pollForNewMailbox(nowMs: number): void {
+    this.#answersWithoutDevices += 1
+
+    if (!this.hasNoMailbox) {
+      this.isListStale = true
+      this.#retryFetchAtMs = nowMs + NEW_MAILBOX_POLL_MS
+    }
+  }
+
+  #markListCurrent(newestNumber: number, dateMs: number): void {
+    this.list.listedThrough = Math.max(this.list.listedThrough, newestNumber)
+    this.list.listedDateMs = dateMs
   }
 }
 

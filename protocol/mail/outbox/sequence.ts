@@ -79,11 +79,11 @@ export class OutboxSequence {
 
   restore(message: OutboxMessage): void {
     this.messages.restore(message)
-    this.devices.list.onMessageAdded()
+    this.devices.requireList()
 
     // While we were not running, the devices may have changed or lost what their mailboxes had.
     if (message.state === 'sent') {
-      this.devices.list.markStale()
+      this.devices.isListStale = true
     }
   }
 
@@ -152,7 +152,7 @@ export class OutboxSequence {
 
   #onDevicesFetched(listing: Listing | undefined, nowMs: number): void {
     if (listing === undefined) {
-      this.devices.list.onFetchFailed(nowMs, this.#context.random)
+      this.devices.onFetchFailed(nowMs)
       return
     }
 
@@ -165,7 +165,7 @@ export class OutboxSequence {
       const cannotWait = (message: OutboxMessage) =>
         wasAddedBeforeFetch(message) && !message.keepForNextLogin
       this.#failQueuedIf(cannotWait, signedOut(this.to))
-    } else if (this.devices.list.hasNoMailbox) {
+    } else if (this.devices.hasNoMailbox) {
       this.#failQueuedIf(wasAddedBeforeFetch, noMailbox(this.to))
     }
   }
@@ -193,7 +193,7 @@ export class OutboxSequence {
 
   /** A message is sent once all working mailboxes have it, and fails if all of them refuse it. */
   #reviewQueued(message: OutboxMessage): void {
-    const { all: devices, list } = this.devices
+    const { all: devices, isListStale } = this.devices
     const isAwaited = devices.some((device) => device.isWorthWaitingFor(message.number))
     if (this.devices.isInAnyMailbox(message.number) && !isAwaited) {
       this.messages.markSent(message)
@@ -202,7 +202,7 @@ export class OutboxSequence {
 
     // If the message is undeliverable, all mailboxes have refused it. We report the first reason.
     const refusal = devices[0]?.refusal
-    if (refusal !== undefined && !list.isStale && this.devices.isUndeliverable(message.number)) {
+    if (refusal !== undefined && !isListStale && this.devices.isUndeliverable(message.number)) {
       this.#fail(message, refusal.failure)
     }
   }
@@ -233,7 +233,7 @@ export class OutboxSequence {
     for (const device of this.devices.all) {
       device.resendIfDue(dateMs)
 
-      if (device.isReadyForPut(nowMs) && !this.devices.list.isStale) {
+      if (device.isReadyForPut(nowMs) && !this.devices.isListStale) {
         this.#put(device, nowMs, dateMs)
       }
     }
@@ -273,7 +273,7 @@ export class OutboxSequence {
       return { id, sequenceId, priority, number, oldestNumber, expiresAtMs, predecessors, ackKey }
     })
 
-    const { listVersion } = this.devices.list.record
+    const { listVersion } = this.devices.list
     const batch = { to, device: device.id, sequenceId, listVersion, headers }
     this.#context.emit({ kind: 'put', batch })
   }
@@ -320,7 +320,7 @@ export class OutboxSequence {
 
     // Mail for the next login is encrypted to a long-term key, which is weaker. So the sender must
     // have opted in, and we must have checked since then that there really is no device.
-    const wasCheckedSince = message.number <= this.devices.list.record.listedThrough
+    const wasCheckedSince = message.number <= this.devices.list.listedThrough
 
     // A message that reached a device before the user signed out is not repeated at the next login.
     return message.keepForNextLogin && wasCheckedSince && !hasBeenDelivered(message)
@@ -329,7 +329,7 @@ export class OutboxSequence {
   #fetchList(): void {
     if (this.#context.tryToStartRequest(this)) {
       const userId = this.messages.queued.find((message) => message.userId !== undefined)?.userId
-      this.devices.list.onFetchStarted(this.messages.newestNumber)
+      this.devices.onFetchStarted()
       this.#context.emit({ kind: 'fetchDevices', sequenceId: this.id, to: this.to, userId })
     }
   }
@@ -340,12 +340,12 @@ export class OutboxSequence {
     }
 
     const refreshAtMs = toMonotonic(this.#listRefreshDateMs())
-    return this.devices.list.nextFetchAtMs(refreshAtMs)
+    return this.devices.nextFetchAtMs(refreshAtMs)
   }
 
   /** Returns when to fetch the list again, even if nothing suggests that it is wrong. */
   #listRefreshDateMs(): number {
-    const { all: devices, list } = this.devices
+    const devices = this.devices.all
 
     // A put in flight checks our list too, because the edge refuses it if the list is outdated.
     if (devices.some(({ putInFlight }) => putInFlight !== undefined)) {
@@ -353,7 +353,7 @@ export class OutboxSequence {
     }
 
     const { newestNumber } = this.messages
-    return list.refreshDateMs({
+    return this.devices.refreshDateMs({
       number: newestNumber,
       addedDateMs: this.lastAddedDateMs,
       isAcknowledged: devices.some((device) => device.acknowledgedThrough >= newestNumber),
@@ -362,7 +362,7 @@ export class OutboxSequence {
 
   #save(): void {
     const record: SequenceRecord = {
-      ...this.devices.list.record,
+      ...this.devices.list,
       id: this.id,
       to: this.to,
       priority: this.priority,

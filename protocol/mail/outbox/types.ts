@@ -8,8 +8,7 @@ import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import type { Acknowledgement } from '../acknowledgement.ts'
-import type { MessageHeader } from '../envelope-content.ts'
+import type { Acknowledgement, MessageHeader } from '../envelope-content.ts'
 
 /**
  * The outbox can fill five mailboxes of the default size. At either limit it drops messages that

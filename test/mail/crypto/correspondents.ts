@@ -11,11 +11,15 @@ import {
   readBundle,
   splitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { type Published, rotatePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import {
+  NO_PREKEYS,
+  type Prekeys,
+  type Published,
+  rotatePrekeys,
+} from '../../../protocol/mail/crypto/prekeys.ts'
 import { needsBundle, seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
-import { NO_PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   packPrekeys,
   packSessionRecord,

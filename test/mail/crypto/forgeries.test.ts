@@ -5,14 +5,17 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Signer } from '../../../protocol/core/identity/keys.ts'
-import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
-import { introductionPsk } from '../../../protocol/mail/crypto/first-message-keys.ts'
-import { rotatePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import {
+  bodyOffset,
+  HEADER_BYTES,
+  headerOffset,
+  introductionPsk,
+} from '../../../protocol/mail/crypto/envelope.ts'
+import { NO_PREKEYS, rotatePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 import { seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import { encapsulateTo } from '../../../protocol/mail/crypto/session-start.ts'
-import { NO_PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_GAP_MAX,
   MAIL_REPLAY_LIST_MAX,

@@ -6,8 +6,9 @@ import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { buildTree, hashLeaf } from '../../../protocol/mail/crypto/merkle-tree.ts'
 import {
+  buildTree,
+  hashLeaf,
   HEAD_BYTES,
   ONE_TIME_BYTES,
   PUBLICATION_BYTES_MAX,
@@ -17,10 +18,10 @@ import {
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   forgetOldPrekeys,
+  NO_PREKEYS,
   replenish,
   rotatePrekeys,
 } from '../../../protocol/mail/crypto/prekeys.ts'
-import { NO_PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
@@ -278,7 +279,7 @@ describe('a malicious edge', () => {
         'protocol/core/identity/keys.ts',
         'protocol/mail/crypto/layout.ts',
         'protocol/mail/crypto/labels.ts',
-        'protocol/mail/crypto/merkle-tree.ts',
+        'protocol/mail/crypto/prekey-publication.ts',
         'protocol/mail/crypto/prekey-publication.ts',
         'protocol/core/crypto/suite.ts',
         'protocol/mail/limits.ts',

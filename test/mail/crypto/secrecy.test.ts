@@ -7,7 +7,7 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 import { deriveHeaderKeys, nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import type { SendingPhase, SessionRecord } from '../../../protocol/mail/crypto/session.ts'
-import { forgetOldKeys } from '../../../protocol/mail/crypto/skipped-keys.ts'
+import { forgetOldKeys } from '../../../protocol/mail/crypto/session-record.ts'
 import {
   MAIL_LATE_ARRIVAL_MS,
   MAIL_RECEIVING_CHAINS_MAX,

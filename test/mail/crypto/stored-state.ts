@@ -2,7 +2,7 @@
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import { SESSION_RECORD, type SessionRecord } from '../../../protocol/mail/crypto/session.ts'
-import { PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/stored-prekeys.ts'
+import { PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 
 export const packPrekeys = (prekeys: Prekeys): Uint8Array => t.encode(PREKEYS, prekeys)
 export const unpackPrekeys = (bytes: Uint8Array) => t.tryDecode(PREKEYS, bytes)

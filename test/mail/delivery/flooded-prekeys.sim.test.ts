@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import * as t from '../../../protocol/core/base/codec.ts'
-import { PREKEYS } from '../../../protocol/mail/crypto/stored-prekeys.ts'
+import { PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import { MAIL_REPLAY_LIST_MAX } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_DRAWS_PER_ADDRESS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'

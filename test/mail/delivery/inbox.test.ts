@@ -5,14 +5,16 @@ import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import {
   findStatus,
+  type MessageHeader,
   RANGES_MAX,
   type StatusRange,
   withStatus,
-} from '../../../protocol/mail/acknowledgement.ts'
-import type { MessageHeader } from '../../../protocol/mail/envelope-content.ts'
-import { HELD_PARTS_MAX } from '../../../protocol/mail/inbox/held-parts.ts'
-import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
-import { SEQUENCES_PER_PEER_MAX } from '../../../protocol/mail/inbox/sequence-table.ts'
+} from '../../../protocol/mail/envelope-content.ts'
+import {
+  HELD_PARTS_MAX,
+  InboxMachine,
+  SEQUENCES_PER_PEER_MAX,
+} from '../../../protocol/mail/inbox/machine.ts'
 import type { Arrival, InboxInput, InboxSequence } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 

@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { Acknowledgement } from '../../../protocol/mail/acknowledgement.ts'
+import type { Acknowledgement } from '../../../protocol/mail/envelope-content.ts'
 import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
 import type {
   HeldPart,

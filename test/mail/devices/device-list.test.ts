@@ -3,21 +3,21 @@
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { MAIL_PREKEY_MS } from '../../../protocol/mail/limits.ts'
-import { deviceName } from '../../../protocol/mail/mailbox/device-name.ts'
 import {
+  activeDevices,
+  deviceName,
   type DeviceRequest,
-  EMPTY_ROSTER,
+  EMPTY_DEVICE_TABLE,
   enrolDevice,
-  REPLACEMENTS_MAX,
   removeDevice,
+  REPLACEMENTS_MAX,
   replacementsFor,
   unremovedDevices,
-} from '../../../protocol/mail/mailbox/device-roster.ts'
-import { activeDevices } from '../../../protocol/mail/mailbox/devices.ts'
+} from '../../../protocol/mail/mailbox/devices.ts'
 
 /** A user whose devices a, b, c and d enrolled in that order. They are offline by default. */
 class User {
-  roster = EMPTY_ROSTER
+  table = EMPTY_DEVICE_TABLE
   nowMs = 100 * DAY_MS
 
   constructor() {
@@ -27,24 +27,24 @@ class User {
   }
 
   get ids(): string[] {
-    return this.roster.devices.map(({ id }) => id)
+    return this.table.devices.map(({ id }) => id)
   }
 
   connect(id: string, overrides: Partial<DeviceRequest> = {}): string {
     this.nowMs += 1
     const request = { id, name: id, issuedAtMs: this.nowMs, offlineIds: this.ids, ...overrides }
-    const admission = enrolDevice(this.roster, request, this.nowMs)
+    const admission = enrolDevice(this.table, request, this.nowMs)
     if (admission.kind === 'refused') {
       return admission.reason
     }
 
-    this.roster = admission.roster
+    this.table = admission.table
     return admission.kind
   }
 
   remove(id: string): void {
     const removal = { id, issuedAtMs: this.nowMs }
-    this.roster = removeDevice(this.roster, removal, this.nowMs)
+    this.table = removeDevice(this.table, removal, this.nowMs)
   }
 }
 
@@ -69,7 +69,7 @@ it('keeps a regular device through a month of private windows, and no longer', (
 
   expect(keptOnDay[29]).toBe(true)
   expect(keptOnDay[39]).toBe(false)
-  expect(user.roster.replacements).toHaveLength(REPLACEMENTS_MAX)
+  expect(user.table.replacements).toHaveLength(REPLACEMENTS_MAX)
 })
 
 it('needs a fresh token for a new or replaced device, but not for a listed one', () => {
@@ -93,7 +93,7 @@ it('gives the slot of a removed device only to a token from after the removal', 
 
 it('lists a replaced device once, until it is removed', () => {
   const user = new User()
-  const listed = () => unremovedDevices(user.roster).map(({ id }) => id)
+  const listed = () => unremovedDevices(user.table).map(({ id }) => id)
   user.connect('e')
   user.connect('a')
   expect(listed()).toEqual(['e', 'a', 'c', 'd', 'b'])
@@ -107,7 +107,7 @@ it('lists a replaced device once, until it is removed', () => {
 it('announces to a device only the replacements since it first enrolled', () => {
   const user = new User()
   const announcedTo = (id: string) =>
-    replacementsFor(user.roster, user.ids.indexOf(id)).map(({ device }) => device.id)
+    replacementsFor(user.table, user.ids.indexOf(id)).map(({ device }) => device.id)
 
   for (const id of 'efa') {
     user.connect(id)

@@ -8,8 +8,8 @@ import {
   type HelloFrame,
   MAIL_FRAME,
   type MailFrame,
+  mailSubprotocols,
 } from '../../../protocol/mail/frames.ts'
-import { mailSubprotocols } from '../../../protocol/mail/upgrade.ts'
 import { type CloseSeen, upgrade } from '../../support/edge/socket.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
 import type { MailOwner } from '../support/participants.ts'

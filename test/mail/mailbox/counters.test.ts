@@ -1,7 +1,7 @@
 // Tests a mailbox's counters and settings.
 
 import { describe, expect, it } from 'vitest'
-import { mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
+import { mailboxConfig } from '../../../protocol/mail/mailbox/put-limits.ts'
 import { HOUR_MS, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'
 
 function eventful(): TestMailbox {

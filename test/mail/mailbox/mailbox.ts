@@ -4,7 +4,7 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
-import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
+import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/put-limits.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
   EnvelopeEntry,

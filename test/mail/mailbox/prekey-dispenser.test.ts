@@ -10,7 +10,7 @@ import {
   MAILBOX_DRAWS_PER_ADDRESS_MAX,
   MAILBOX_FREE_DRAWS,
 } from '../../../protocol/mail/mailbox/limits.ts'
-import { PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
+import { PrekeyDispenser } from '../../../protocol/mail/mailbox/owner-store.ts'
 import { MemoryOwnerStore } from './memory-store.ts'
 
 /**

@@ -17,9 +17,10 @@ import { nativeHash, nativeSignatures } from '../../../protocol/core/crypto/webc
 import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SIGN_PREKEYS } from '../../../protocol/mail/crypto/labels.ts'
-import { buildTree, hashLeaf } from '../../../protocol/mail/crypto/merkle-tree.ts'
 import {
+  buildTree,
   encodeSignedFields,
+  hashLeaf,
   toSignedMessage,
   writeOneTime,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'

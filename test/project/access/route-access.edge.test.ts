@@ -18,7 +18,7 @@ import { identityFromSeed, type Signer } from '../../../protocol/core/identity/k
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import { mailSubprotocols } from '../../../protocol/mail/upgrade.ts'
+import { mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import type { Route } from '../../../workers/core/feature.ts'
 import { helloOf } from '../../mail/edge/socket.edge.ts'
 import { ADMIN, ADMIN_TOKEN } from '../../support/edge/admin.ts'
