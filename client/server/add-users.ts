@@ -4,9 +4,9 @@
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
+import { type JobInput, USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { createIdentitySecret } from '../create-token.ts'
-import { enrolFromSecrets } from './enrolment.ts'
+import { loadDeriveUser } from './load-derive-user.js'
 import type { Transport } from './transport.ts'
 
 /** What the application's server needs to reach the edge, and to derive its users' keys. */
@@ -75,5 +75,27 @@ export function checkTokenUserId(call: string, userId: string): void {
   const problem = userId ? accessProblem({ userId }) : 'a user id must not be empty'
   if (problem !== undefined) {
     throw new TypeError(`${call}: ${problem}`)
+  }
+}
+
+/** Only public keys are sent to the edge. */
+export async function enrolFromSecrets(
+  transport: Transport,
+  { users }: JobInput<'enrolUsers'>,
+): Promise<void> {
+  // A server that adds no users should not have to evaluate the cryptography.
+  const { derivePublicIdentity } = await loadDeriveUser()
+
+  for (const { userId, secret } of users) {
+    const identity = await derivePublicIdentity(secret, transport.network)
+    const user = { userId, ...identity }
+
+    const { isErased } = await transport.callRoute<{ isErased: boolean }>('users', user)
+    if (isErased) {
+      throw new WaypostError('not-found', `the user '${userId}' has been erased`, {
+        reason: 'user-unknown',
+        hint: 'An erased user can be reached again only after a new login.',
+      })
+    }
   }
 }

@@ -1,6 +1,6 @@
 // The calls with which the application's server lists and deletes attachments. They work without an
-// attachment's *reference*, which contains its key, so the server cannot read the attachments that
-// it lists.
+// attachment's reference, which contains its key, so the server cannot read the attachments that it
+// lists.
 
 import type { AttachmentPage } from '../../protocol/attachments/service.ts'
 import type { Transport } from './transport.ts'

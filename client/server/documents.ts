@@ -1,9 +1,8 @@
 // Reads, edits and restores the documents of rooms for the application's server.
 //
-// The edge stores each document as a *log* of encrypted Yjs updates, whose beginning a writer can
-// replace with a snapshot, the *checkpoint*. `transport` reaches the *backend*, a Durable Object
-// that decrypts and appends updates for us. We apply them here, in the calling process, because a
-// malicious writer can make that take minutes, and the backend serves every room.
+// The backend decrypts and appends a document's updates for us. We apply them here, in the calling
+// process, because a malicious writer can make that take minutes, and the backend serves every
+// room.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'

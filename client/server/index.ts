@@ -4,8 +4,7 @@
 // only 10 ms of CPU time on the Free plan. That work is done in a Durable Object (member/).
 
 import { type AttachmentCalls, attachmentCalls } from './attachment-calls.ts'
-import type { LoginAccess } from './login-access.ts'
-import { type LoginCalls, loginCalls } from './logins.ts'
+import { type LoginAccess, type LoginCalls, loginCalls } from './logins.ts'
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
 import { type WebhookCalls, webhookCalls } from './webhook.ts'

@@ -1,7 +1,6 @@
 // The calls with which the application's server acts as a member of its network: it sends messages,
-// reads and edits documents, and adds users. They check their arguments here. Most of the work is
-// done by the backend's Durable Object (member/), which runs a Waypost client. Each request to that
-// object is called a *job*.
+// reads and edits documents, and adds users. They check their arguments here, and leave most of the
+// work to the backend's jobs (member/jobs.ts).
 
 import type {
   ChannelName,

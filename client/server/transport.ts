@@ -9,15 +9,16 @@ import {
   serverCredentialText,
 } from '../../protocol/core/access/server.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import {
   foreignAnswerError,
   parseEdgeError,
   parseJsonBody,
-  type RouteErrors,
   responseError,
+  type RouteErrors,
 } from '../../protocol/core/edge/error-response.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
   decodeJobResult,
   encodeJob,
@@ -176,4 +177,28 @@ function toError(edge: URL, status: number, text: string): Error {
   }
 
   return responseError(edge, status, text, SERVER_ERRORS)
+}
+
+// ---- outages ------------------------------------------------------------------------------------
+//
+// Some problems repeat with every request, and must not flood the application's log.
+
+const ONCE_A_MINUTE = { perSecond: 1 / 60, burst: 1 }
+/** There are fewer kinds of problem than this. */
+const KINDS_MAX = 32
+const linesByKind = /* @__PURE__ */ new BucketTable(KINDS_MAX)
+
+const OUTAGE_CODES: readonly ErrorCode[] = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
+
+/** True if the edge is down or overloaded, which is no mistake of the application. */
+export function isOutage(error: unknown): boolean {
+  return error instanceof WaypostError && OUTAGE_CODES.includes(error.code)
+}
+
+/** Logs one line without a stack trace, unless this kind was logged within the last minute. */
+export function logProblem(kind: string, text: string): void {
+  if (linesByKind.take(kind, ONCE_A_MINUTE, Date.now()).ok) {
+    // biome-ignore lint/suspicious/noConsole: this is the server's log
+    console.warn(`Waypost: ${text}`)
+  }
 }

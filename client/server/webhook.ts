@@ -8,8 +8,7 @@ import {
   SIGNATURE_HEADER,
   verifyWebhook,
 } from '../../protocol/documents/crypto/webhook.ts'
-import { isOutage, logProblem } from './log-problem.ts'
-import { requireTokenSecret } from './transport.ts'
+import { isOutage, logProblem, requireTokenSecret } from './transport.ts'
 
 /** The edge's requests are much smaller, because they contain only two names. */
 const REQUEST_BYTES_MAX = 4_096

@@ -3,8 +3,8 @@
 // identity thus keeps working until the last step, and an interrupted replacement can simply be
 // repeated. See docs/decisions/0012-users.md.
 //
-// An *open* edge admits everyone and has no directory, so there a replacement only moves the
-// documents and changes this device's key.
+// An open edge has no directory, so there a replacement only moves the documents and changes this
+// device's key.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'

@@ -36,8 +36,8 @@ const REFUSALS: RouteErrors = {
 }
 
 /**
- * Sends a request with this client's *pass*, the credential that proves its peer id, and resolves
- * to the body of the response. The `cause` of a refusal is the edge's own error code.
+ * Sends a request with this client's pass, and resolves to the body of the response. The `cause` of
+ * a refusal is the edge's own error code.
  */
 export async function requestDirectory<Body>(
   edge: EdgeAccess,

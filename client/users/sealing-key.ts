@@ -1,10 +1,8 @@
-// Derives, signs and downloads *sealing keys*. A sealing key is a public encryption key that each
-// user's identity publishes in the edge's user directory, so that others can encrypt for it while
-// it is offline.
+// Derives, signs and downloads sealing keys.
 //
-// Unlike the prekeys of ordinary mail, this key is the same on all of the user's devices and never
-// expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is kept
-// for a user's next login.
+// Unlike the prekeys of ordinary mail, such a key is the same on all of the user's devices and
+// never expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is
+// kept for a user's next login.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'

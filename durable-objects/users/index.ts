@@ -1,49 +1,56 @@
-// The service that stores one *shard* of a network's user directory, which maps the application's
-// user ids to their identities (key pairs) and back. Each user id and each peer id belongs to one
-// shard. A user's *entry* names its identity, and a *claim* leads back from there to the user.
+// The service that stores one shard of a network's user directory. protocol/users/ has the rules.
 //
 // Two other things exist once in a network, and are kept in one fixed shard each: the count of
 // vouchers, and the records that the client of the application's server must never lose.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type {
-  Applicant,
-  EnrolRefusal,
-  EnrolRequest,
-  UserEntry,
-} from '../../protocol/users/directory.ts'
-import type { DirectoryService, UserState } from '../../protocol/users/directory-service.ts'
 import {
-  type LoginId,
-  type Logins,
-  withAllLoginsEnded,
-  withLoginEnded,
-} from '../../protocol/users/logins.ts'
-import { directoryShard } from '../../protocol/users/shards.ts'
-import { isRevoked } from '../../protocol/users/token-rules.ts'
+  type Applicant,
+  applyEnrolment,
+  type EnrolRefusal,
+  type EnrolRequest,
+  isEnrolRefusal,
+  isRevoked,
+  type UserEntry,
+} from '../../protocol/users/directory.ts'
 import {
   admitVisit,
   describeVisit,
+  finishReplacement,
+  hasEnded,
   isVisitRefusal,
+  type LoginId,
+  type Logins,
+  NO_LOGINS,
   type Visit,
   type VisitOutcome,
-} from '../../protocol/users/visits.ts'
+  withAllLoginsEnded,
+  withLoginEnded,
+} from '../../protocol/users/logins.ts'
+import {
+  type DirectoryService,
+  directoryShard,
+  type UserState,
+} from '../../protocol/users/shards.ts'
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
-import {
-  eraseEntry,
-  readEntry,
-  readErasedEntry,
-  readUserState,
-  storeEnrolment,
-  storeRevocation,
-} from './entries.ts'
-import { changeLogins, readLogins, writeLogins } from './logins.ts'
 import { type ObjectBindings, SocketIndex } from './socket-index.ts'
 
 const SERVER_ROOMS_PREFIX = 'server/rooms/'
+
+/** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
+const entryKey = (userId: string) => `user/${JSON.stringify(userId)}`
+
+/** Holds the time of a revocation while the user has no entry. */
+const earlyRevocationKey = (userId: string) => `revoked/${JSON.stringify(userId)}`
+
+/** Holds what remains of an erased user's entry: the ids of their identities, and some times. */
+const erasedKey = (userId: string) => `erased/${JSON.stringify(userId)}`
+
+/** A user's logins take one row of bounded size, which is written only when they change. */
+const loginsKey = (userId: string) => `logins/${JSON.stringify(userId)}`
 
 class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
@@ -58,7 +65,7 @@ class DirectoryShard implements DirectoryService {
   // ---- users ------------------------------------------------------------------------------------
 
   entry(userId: string): UserEntry | undefined {
-    return readEntry(this.#storage, userId)
+    return this.#storage.kv.get(entryKey(userId))
   }
 
   owner(userId: string): UserEntry | undefined {
@@ -67,24 +74,84 @@ class DirectoryShard implements DirectoryService {
       return entry
     }
 
-    const erasedEntry = readErasedEntry(this.#storage, userId)
+    const erasedEntry = this.#erasedEntry(userId)
     return erasedEntry && { ...erasedEntry, isErased: true }
+  }
+
+  #erasedEntry(userId: string): UserEntry | undefined {
+    return this.#storage.kv.get(erasedKey(userId))
   }
 
   /** Returns the user's entry, and which of the user's tokens have been revoked. */
   userState(userId: string): UserState {
-    return readUserState(this.#storage, userId)
+    const entry = this.entry(userId)
+    const earlyRevocationMs = this.#storage.kv.get<number>(earlyRevocationKey(userId)) ?? 0
+    const tokensValidFromMs = Math.max(earlyRevocationMs, entry?.tokensFromMs ?? 0)
+
+    return { entry, tokensValidFromMs, logins: this.logins(userId) }
   }
 
   /** Creates the user's entry, or replaces the identity in it. */
   enrol(applicant: Applicant, request: Omit<EnrolRequest, 'device'>): UserEntry | EnrolRefusal {
-    return storeEnrolment(this.#storage, applicant, request)
+    const { userId, loggedInAtMs } = applicant
+
+    // A token can outlive the login for which it was issued. We can detect that only if the
+    // application says when the login began, because that time identifies it.
+    if (loggedInAtMs !== undefined && hasEnded(this.logins(userId), loggedInAtMs)) {
+      return 'token-stale'
+    }
+
+    const existingEntry = this.entry(userId)
+    if (existingEntry?.id === applicant.id) {
+      return existingEntry
+    }
+
+    // The Worker has checked the token, but the user may have been erased since then.
+    const erasedEntry = this.#erasedEntry(userId)
+    if (erasedEntry !== undefined && isRevoked(applicant, this.userState(userId))) {
+      return 'token-stale'
+    }
+
+    const outcome = applyEnrolment(existingEntry, applicant, request, Date.now())
+    if (isEnrolRefusal(outcome)) {
+      return outcome
+    }
+
+    // An identity may be derived from a versioned secret, in which case this login has reserved a new
+    // version for the replacement. That version must become current together with the new identity.
+    // `replaces` is 'any' for a new replacement, and a list when repeating one from another edge.
+    const isNewReplacement = request.replaces === 'any'
+    if (isNewReplacement) {
+      this.#changeLogins(userId, (logins) => finishReplacement(logins, loggedInAtMs))
+    }
+
+    // An erased user who returns with the same identity must not revive those that it had replaced.
+    const entry = erasedEntry?.id === applicant.id ? erasedEntry : outcome
+    this.#put(entryKey(userId), entry)
+    if (erasedEntry !== undefined) {
+      this.#storage.kv.delete(erasedKey(userId))
+    }
+
+    return entry
   }
 
-  /** Call this only after a revocation has reached all objects with the user's sockets. */
+  /**
+   * Takes the user out of the directory, but keeps what is needed to refuse their old tokens and
+   * keys. Call this only after a revocation has reached all objects with the user's sockets.
+   */
   eraseUser(userId: string): readonly PeerId[] {
     this.#sockets.forget(userId)
-    return eraseEntry(this.#storage, userId)
+
+    const { entry, tokensValidFromMs } = this.userState(userId)
+    if (entry !== undefined) {
+      const { note: _, ...remains } = entry
+      this.#storage.kv.put(erasedKey(userId), remains)
+      this.#storage.kv.put(earlyRevocationKey(userId), tokensValidFromMs)
+      this.#storage.kv.delete(entryKey(userId))
+    }
+
+    const erasedEntry = this.#erasedEntry(userId)
+    return erasedEntry === undefined ? [] : [erasedEntry.id, ...erasedEntry.previousIds]
   }
 
   // ---- identities -------------------------------------------------------------------------------
@@ -122,7 +189,6 @@ class DirectoryShard implements DirectoryService {
     this.#storage.kv.delete(`keys/${id}`)
   }
 
-  /** A guest is an identity whose token names no user. */
   isGuest(id: PeerId): boolean {
     return this.#storage.kv.get<boolean>(`guest/${id}`) === true
   }
@@ -131,13 +197,13 @@ class DirectoryShard implements DirectoryService {
     this.#put(`guest/${id}`, true)
   }
 
-  // ---- logins, which are a user's sessions in the application -----------------------------------
+  // ---- logins -----------------------------------------------------------------------------------
 
   logins(userId: string): Logins {
-    return readLogins(this.#storage, userId)
+    return this.#storage.kv.get<Logins>(loginsKey(userId)) ?? NO_LOGINS
   }
 
-  /** A *visit* is a login's request for a token. This decides whether it may have one. */
+  /** Decides whether a visit may have a token. */
   recordVisit(userId: string, visit: Visit): VisitOutcome {
     const loginsBefore = this.logins(userId)
     const loginsAfter = admitVisit(loginsBefore, visit)
@@ -147,14 +213,14 @@ class DirectoryShard implements DirectoryService {
 
     // Most visits change nothing, and `admitVisit` then returns the object that it was given.
     if (loginsAfter !== loginsBefore) {
-      writeLogins(this.#storage, userId, loginsAfter)
+      this.#put(loginsKey(userId), loginsAfter)
     }
 
     return describeVisit(loginsAfter, visit, this.entry(userId)?.id)
   }
 
   endLogin(userId: string, login: LoginId): void {
-    changeLogins(this.#storage, userId, (logins) => withLoginEnded(logins, login))
+    this.#changeLogins(userId, (logins) => withLoginEnded(logins, login))
   }
 
   /**
@@ -166,14 +232,44 @@ class DirectoryShard implements DirectoryService {
       return false
     }
 
-    changeLogins(this.#storage, userId, (logins) => withAllLoginsEnded(logins, untilMs))
+    this.#changeLogins(userId, (logins) => withAllLoginsEnded(logins, untilMs))
     return true
+  }
+
+  /** `change` returns the same object if there is nothing to write. */
+  #changeLogins(userId: string, change: (logins: Logins) => Logins): void {
+    const before = this.logins(userId)
+    const after = change(before)
+
+    if (after !== before) {
+      this.#put(loginsKey(userId), after)
+    }
   }
 
   // ---- revocation -------------------------------------------------------------------------------
 
+  /**
+   * Revokes the user's tokens that were issued before `beforeMs`. `isKeyExposed` means that someone
+   * who is losing access still has the identity's private key.
+   */
   revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }): void {
-    storeRevocation(this.#storage, userId, beforeMs, options)
+    const { entry, tokensValidFromMs } = this.userState(userId)
+
+    // A user without an entry has no identity that could be exposed, so only the time is stored.
+    if (entry === undefined) {
+      if (beforeMs > tokensValidFromMs) {
+        this.#put(earlyRevocationKey(userId), beforeMs)
+      }
+
+      return
+    }
+
+    const tokensFromMs = Math.max(tokensValidFromMs, beforeMs)
+    const isNewlyExposed = options.isKeyExposed && !entry.isKeyExposed
+    if (tokensFromMs > entry.tokensFromMs || isNewlyExposed) {
+      const isKeyExposed = entry.isKeyExposed || options.isKeyExposed
+      this.#put(entryKey(userId), { ...entry, tokensFromMs, isKeyExposed })
+    }
   }
 
   /** Checks the token (`grant`) with which a socket was admitted to another Durable Object. */
@@ -217,9 +313,8 @@ class DirectoryShard implements DirectoryService {
   // ---- records that exist once in a network, each in one fixed shard ----------------------------
 
   /**
-   * With a *voucher*, a peer spares a newcomer the proof of work. Each voucher counts against the
-   * daily quota of all `quotaHolders`: that peer, and its user or IP address. Returns false, and
-   * counts nothing, if that would exceed a quota.
+   * Counts a voucher against the daily quota of all `quotaHolders`: the sponsor, and its user or IP
+   * address. Returns false, and counts nothing, if that would exceed a quota.
    */
   tryCountVoucher(quotaHolders: string[], quota: number): boolean {
     const { kv } = this.#storage

@@ -3,7 +3,7 @@
 //
 // A user's list is one row, which is written only when an object is new to it. Objects do not
 // report that a socket has closed, so returning to the same rooms and documents writes nothing.
-// Instead, we run a *survey* when the list is full and at each revocation: we call the objects, and
+// Instead, we run a survey when the list is full and at each revocation: we call the objects, and
 // drop those that answer that they have no socket.
 //
 // Invariant: once we have told an object that a socket's token is valid, that object stays on the

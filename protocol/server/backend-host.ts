@@ -1,14 +1,22 @@
-// The interface between the backend's Durable Object and the client that runs in it. The two are
-// compiled with different global types, so they know each other only through this file.
-//
-// The *backend* is a client that acts for the application's server. The Durable Object gives it
-// storage and an alarm (`BackendHost`), and passes it the server's requests, which are called jobs
-// (`JobRunner`).
+// The backend's settings, and the interface between its Durable Object and the client that runs in
+// it. The two are compiled with different global types, so they know each other only through this
+// file.
 
+import { optionalSecret } from '../core/admission/keys.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Payer } from '../core/edge/budget/payer.ts'
-import type { RawValuesOf } from '../core/edge/settings/setting-types.ts'
-import type { BACKEND_SETTINGS } from './settings.ts'
+import { integer, type RawValuesOf, secret } from '../core/edge/settings/setting-types.ts'
+
+export const BACKEND_SETTINGS = {
+  BACKEND_SECRET: secret(
+    "Secret from which the keys of your server and of rooms' documents are derived: at least 32 random characters. Without it, the edge uses `IDENTITY_SECRET`. Backups do not contain it, so [keep a copy](operations.md#secrets)",
+    optionalSecret,
+  ),
+  BACKEND_KEY_VERSION: integer(
+    "Version of your server's keys. Raise it only [after a leak](operations.md#if-identity_secret-leaks), because every room then gets a new, empty document",
+    { default: 1, min: 1, max: 1_000_000 },
+  ),
+}
 
 /** What the Durable Object provides. */
 export interface BackendHost {

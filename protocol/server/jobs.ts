@@ -1,10 +1,5 @@
-// Defines the *jobs* that an application's server can ask the edge to do, such as editing a
-// document or sending a message. The Worker passes each job to the backend's Durable Object. Both a
-// job and its outcome are encoded as CBOR, so the Worker need not look inside them.
-//
-// The *backend* is a client that runs in that Durable Object, and acts for the application's
-// server. It is the admin of every room's document, and hands out that document's keys. When a user
-// loses access, it *rotates* the keys: it replaces them, so that the user's copy stops working.
+// Defines the backend's jobs. Both a job and its outcome are encoded as CBOR, so the Worker that
+// passes them on need not look inside them.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../core/base/errors.ts'

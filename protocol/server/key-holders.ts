@@ -1,11 +1,9 @@
-// When a user loses access to a room, the key of the room's document must be replaced (*rotated*),
-// so that the user's copy stops working. The pure functions here decide when that happens, from a
-// record (`KeyHolder`) of the key that the server last gave that user. A *generation* names the
-// keys between two rotations.
+// Decides when a room's key is rotated after a user has lost access. The pure functions here go by
+// a record (`KeyHolder`) of the key that the server last gave that user.
 //
 // A rotation costs every other user of the room a request, and permanently adds about 7 kB to the
 // document's member list, so one user must not be able to cause many. Each rotation therefore adds
-// to the user's *debt* in that room, which the passing of time pays off. Too much debt first delays
+// to the user's debt in that room, which the passing of time pays off. Too much debt first delays
 // the rotations that can wait, and then the user's next key. Across rooms, the limit is the user's
 // daily storage budget, which is charged when the user asks for the next key.
 

@@ -1,8 +1,6 @@
-// Decides when the backend's Durable Object must be woken by an alarm.
-//
-// The *backend* is a client that sends mail for the application's server. Its Durable Object keeps
-// that client open only while it has work. As long as messages wait in the outbox, an alarm must
-// therefore reopen the client from time to time, so that it can retry them.
+// Decides when an alarm must wake the backend. Its client is open only while it has work. As long
+// as messages wait in the outbox, the alarm must therefore reopen it from time to time, so that it
+// can retry them.
 
 import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 

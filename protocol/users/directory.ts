@@ -1,15 +1,14 @@
-// The entries of the user directory, and the rule by which they change. The directory maps each
-// user id to the peer id of the user's *identity*, the key pair that all of their devices share.
-//
-// An *entry* is a user's record. To *enrol* is to create that entry or, with another identity, to
-// replace the identity in it. docs/decisions/0012-users.md explains the design.
+// The entries of the user directory, the rule by which they change, and what a token may do there.
+// README.md defines the terms, and docs/decisions/0012-users.md explains the design.
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a
 // replaced identity never comes back.
 
+import type { Access } from '../core/access/access.ts'
+import type { Grant } from '../core/access/grant.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import { PREVIOUS_IDS_MAX } from './limits.ts'
-import { isFresh } from './token-rules.ts'
+import { PREVIOUS_IDS_MAX, TOKEN_FRESH_MS } from './limits.ts'
+import { hasEnded, type Logins } from './logins.ts'
 
 /** What every user of the network may know about a user. */
 export interface UserRecord {
@@ -114,4 +113,65 @@ export function applyEnrolment(
   const times = { tokensFromMs: issuedAtMs, replacedAtMs: nowMs, retiredAtMs }
 
   return { userId, id, previousIds, note, ...times }
+}
+
+// ---- tokens -------------------------------------------------------------------------------------
+
+/** The rights of a token that lists none, as far as they matter here. */
+const DEFAULT_RIGHTS: readonly string[] = ['join', 'mail']
+
+/** Which of a user's tokens have been revoked. */
+export interface Revocations {
+  /** Tokens that were issued before this time are refused. */
+  readonly tokensValidFromMs: number
+  /** So are the tokens of a login that has ended. */
+  readonly logins: Logins
+}
+
+export function isRevoked({ issuedAtMs, loggedInAtMs }: Grant, revocations: Revocations): boolean {
+  const hasLoginEnded = loggedInAtMs !== undefined && hasEnded(revocations.logins, loggedInAtMs)
+  return hasLoginEnded || issuedAtMs < revocations.tokensValidFromMs
+}
+
+/**
+ * Returns true if a token is new, and was not issued before the last revocation. Only such a token
+ * can add or replace an identity, or remove a device.
+ */
+export function isFresh(issuedAtMs: number, nowMs: number, tokensValidFromMs = 0): boolean {
+  return Math.abs(nowMs - issuedAtMs) <= TOKEN_FRESH_MS && issuedAtMs >= tokensValidFromMs
+}
+
+/**
+ * Replacing a user's identity cannot be undone. So unless the application says otherwise, only a
+ * token without any restriction can do it.
+ */
+export function mayReplaceIdentity(access: Access): boolean {
+  const { rooms, documents, rights, readOnly } = access
+
+  // These three list what is allowed, so even an empty list restricts the token.
+  const hasAllowList = rooms !== undefined || documents !== undefined || rights !== undefined
+  const hasReadOnlyRooms = readOnly !== undefined && readOnly.length > 0
+
+  return access.mayReplaceIdentity ?? !(hasAllowList || hasReadOnlyRooms)
+}
+
+export interface LookupRights {
+  /** The token may look up a user's identity, its keys and its last device. */
+  readonly mayLookUp: boolean
+  /** It may also learn which user an identity belongs to. */
+  readonly mayNameOwner: boolean
+}
+
+/** Mail and documents need both rights. Rooms need only the first. */
+export function allowedLookups(access: Access): LookupRights {
+  const { userId, rights = DEFAULT_RIGHTS, rooms, documents } = access
+
+  // The right `join` covers rooms and documents. A token without a list of them allows all, so only
+  // an empty list allows none.
+  const mayJoinAsUser = userId !== undefined && rights.includes('join')
+  const mayOpenDocuments = mayJoinAsUser && documents?.length !== 0
+  const mayJoinRooms = mayJoinAsUser && rooms?.length !== 0
+
+  const mayNameOwner = rights.includes('mail') || mayOpenDocuments
+  return { mayLookUp: mayNameOwner || mayJoinRooms, mayNameOwner }
 }

@@ -1,5 +1,4 @@
-// The limits of the user directory, which maps each user id to the user's identity (a key pair). A
-// user can replace that identity with a new one, for example after a device has been stolen.
+// The limits of the user directory.
 
 import { KIB } from '../core/base/units.ts'
 

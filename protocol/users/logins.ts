@@ -1,12 +1,9 @@
-// Decides which of a user's logins have ended, and which version of the identity secret a login may
-// have. The *identity secret* is what the application's server gives each of a user's devices, so
-// that they all derive the same keys. The functions here are pure, and the user directory stores
-// the `Logins` that they return. visits.ts applies them when a page asks for the secret.
+// Decides which of a user's logins have ended, whether a visit is admitted, and which version of
+// the identity secret it gets. The functions here are pure, and the user directory stores the
+// `Logins` that they return. A login's id is the time at which it began, which is why the fields
+// that hold logins have names that end in `Ms`.
 //
-// A *login* is a session of the application. Its id is the time at which it began, which is why the
-// fields that hold logins have names that end in `Ms`.
-//
-// A *replacement* gives the user a new identity, for example after a theft. It has three steps:
+// A replacement has three steps:
 // - A login begins it. That ends all other logins, and reserves the next version of the secret.
 // - That login moves the user's documents to the identity that it derives from the new secret.
 // - The directory accepts the new identity, and the reserved version becomes the current one.
@@ -20,7 +17,7 @@
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 
 /**
- * A login of at most this age is *recent*. Only such a login can begin to replace the user's
+ * A login of at most this age is recent. Only such a login can begin to replace the user's
  * identity, or remove the device of another recent one.
  */
 export const LOGIN_RECENT_MS = 10 * MINUTE_MS
@@ -109,7 +106,7 @@ export function withAllLoginsEnded(logins: Logins, untilMs: number): Logins {
   return { ...logins, endedUntilMs, endedMs: laterLogins, sparedMs: undefined }
 }
 
-export function isRecent(login: LoginId, nowMs: number): boolean {
+function isRecent(login: LoginId, nowMs: number): boolean {
   return nowMs - login <= LOGIN_RECENT_MS
 }
 
@@ -141,7 +138,7 @@ export function isReplacing(logins: Logins, login: LoginId | undefined, nowMs: n
  * Ends all other logins, and reserves a version for this one. The version is one that no other
  * login has seen, because a thief with a recent login may have begun a replacement first.
  */
-export function beginReplacement(logins: Logins, login: LoginId, nowMs: number): Logins {
+function beginReplacement(logins: Logins, login: LoginId, nowMs: number): Logins {
   const newestVersion = logins.replacement?.version ?? logins.version
   return {
     ...withAllLoginsEnded(logins, nowMs),
@@ -171,4 +168,92 @@ export function abandonedVersions({ version, replacement }: Logins): number[] {
   const firstAbandoned = version + 1
   const count = Math.min(replacement.version - firstAbandoned, ABANDONED_MAX)
   return Array.from({ length: count }, (_, index) => firstAbandoned + index)
+}
+
+// ---- visits -------------------------------------------------------------------------------------
+
+export interface Visit {
+  /** Undefined if the application does not say when its logins begin. */
+  readonly loggedInAtMs?: LoginId | undefined
+  readonly wantsReplacement: boolean
+  /** The time by the application's clock, which also dates its logins and tokens. */
+  readonly nowMs: number
+}
+
+/** `untracked` means that the visit cannot be decided without `loggedInAtMs`. */
+export type VisitRefusal = 'ended' | 'not-recent' | 'untracked'
+
+export function isVisitRefusal(outcome: Logins | VisitRefusal): outcome is VisitRefusal {
+  return typeof outcome === 'string'
+}
+
+/** Returns the user's logins after a visit, or the reason why the visit is refused. */
+export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal {
+  const { loggedInAtMs, wantsReplacement, nowMs } = visit
+
+  if (loggedInAtMs === undefined) {
+    // The application has not said which login this is, so it could be one that has ended. We admit
+    // it only if none has ever ended, and never let it replace the identity.
+    const hasAnyEnded = logins.endedUntilMs > 0 || logins.endedMs.length > 0
+    if (wantsReplacement || hasAnyEnded) {
+      return 'untracked'
+    }
+
+    return logins.isUntracked ? logins : { ...logins, isUntracked: true }
+  }
+
+  if (hasEnded(logins, loggedInAtMs)) {
+    return 'ended'
+  }
+
+  const tracked = logins.isUntracked ? { ...logins, isUntracked: false } : logins
+
+  // A login that repeats its own replacement keeps the version that it has reserved.
+  if (!wantsReplacement || isReplacing(tracked, loggedInAtMs, nowMs)) {
+    return tracked
+  }
+
+  if (!isRecent(loggedInAtMs, nowMs)) {
+    return 'not-recent'
+  }
+
+  return beginReplacement(tracked, loggedInAtMs, nowMs)
+}
+
+/** What the edge tells the login handler about a visit. */
+export type VisitOutcome =
+  | { readonly kind: 'refused'; readonly reason: VisitRefusal }
+  | {
+      readonly kind: 'admitted'
+      /** The peer id of the user's current identity, if the user has enrolled. */
+      readonly id?: string | undefined
+      /** The current version of the secret, or the reserved one if the visit wants to replace. */
+      readonly version: number
+      readonly abandonedVersions: readonly number[]
+      /**
+       * True if this login may finish a replacement that it has begun. That also holds on its
+       * ordinary visits, which renew its token meanwhile and still get the current version.
+       */
+      readonly mayReplace: boolean
+    }
+
+/** Describes a visit that `admitVisit` has admitted, given the logins that it returned. */
+export function describeVisit(logins: Logins, visit: Visit, id: string | undefined): VisitOutcome {
+  const replacement = visit.wantsReplacement ? logins.replacement : undefined
+  return {
+    kind: 'admitted',
+    id,
+    version: replacement?.version ?? logins.version,
+    abandonedVersions: replacement ? abandonedVersions(logins) : [],
+    mayReplace: isReplacing(logins, visit.loggedInAtMs, visit.nowMs),
+  }
+}
+
+/** The part of a directory shard that stores logins. */
+export interface LoginService {
+  logins(userId: string): Logins
+  recordVisit(userId: string, visit: Visit): VisitOutcome
+  endLogin(userId: string, login: LoginId): void
+  /** Returns false, and ends nothing, if the application does not say when its logins begin. */
+  endAllLogins(userId: string, untilMs: number): boolean
 }

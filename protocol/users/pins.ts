@@ -3,9 +3,8 @@
 // key to a user, asks this table. An answer from the directory counts only once the table has
 // accepted it.
 //
-// A *pin* records the key first seen for a user. A user is *verified* once the application has
-// confirmed the key by comparing safety numbers (fingerprints of both users' keys). The table
-// holds only the ids of keys, which are peer ids: `keyId` in a call, and `id` in a record.
+// The table holds only the ids of keys, which are peer ids: `keyId` in a call, and `id` in a
+// record.
 //
 // The table changes in two steps, so that the host can store a pin before it takes effect: a
 // `propose…` method computes the pin, and `set` enters it.
@@ -29,7 +28,7 @@ export const UNVERIFIED_PINS_MAX = 4_096
 export interface Pin extends UserRecord {
   readonly isVerified: boolean
   /**
-   * The *pending key*, another one that the directory has reported, and that awaits the
+   * The pending key, another one that the directory has reported, and that awaits the
    * application's approval. Only a verified user can have one.
    */
   readonly change?: UserRecord | undefined

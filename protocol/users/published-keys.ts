@@ -1,5 +1,4 @@
-// The public keys that a user's identity publishes in the edge's user directory. Others encrypt to
-// its *sealing key* while the user is offline.
+// The public keys that a user's identity publishes in the edge's user directory.
 
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'

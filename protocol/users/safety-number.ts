@@ -1,5 +1,4 @@
-// A *safety number* is a fingerprint of two users' keys. If both see the same one, nobody has
-// swapped either key.
+// Computes the safety number of two users. If both see the same one, nobody has swapped either key.
 
 import { parsePeerId } from '../core/identity/peer-id-codec.ts'
 

@@ -1,12 +1,77 @@
-// The user directory is divided among Durable Objects called *shards*. It has two kinds of record:
-//
-// - An *entry* describes a user, and is stored in the shard for the user id.
-// - A *claim* maps a peer id to the id of its user, and is stored in the shard for the peer id.
+// The calls that Workers make to the shards of the user directory, and which shard stores what.
 
-import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
+import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
+import { serviceClient, type ServiceEnv } from '../core/edge/service-object.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import type { UserEntry } from './directory.ts'
-import type { DirectoryService } from './directory-service.ts'
+import type { Applicant, EnrolRefusal, EnrolRequest, Revocations, UserEntry } from './directory.ts'
+import type { LoginService } from './logins.ts'
+
+/** A user's entry and revocations. Tokens can be revoked before the user has an entry. */
+export interface UserState extends Revocations {
+  readonly entry: UserEntry | undefined
+}
+
+/** The calls to the shard of a user id. */
+interface UserService {
+  entry(userId: string): UserEntry | undefined
+  /** Like `entry`, but also finds an erased user, whose keys nobody else may use. */
+  owner(userId: string): UserEntry | undefined
+  userState(userId: string): UserState
+  /** Erases the user's entry. Returns all identities that the user has had, also when repeated. */
+  eraseUser(userId: string): readonly PeerId[]
+  /** Creates the user's entry, or replaces the identity in it. */
+  enrol(applicant: Applicant, request: Omit<EnrolRequest, 'device'>): UserEntry | EnrolRefusal
+  /** `isKeyExposed` means that someone who is losing access still has the identity's key. */
+  revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }): void
+  /**
+   * Checks the token (`grant`) with which a socket was admitted to another Durable Object. If it is
+   * valid, that object is recorded, so that later revocations reach the socket.
+   */
+  checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus>
+  /**
+   * Makes the recorded objects check the user's sockets again, which closes the revoked ones.
+   * Resolves to the number of objects that could not be reached.
+   */
+  recheckSockets(userId: string): Promise<number>
+}
+
+/** The calls to the shard of a peer id. */
+interface IdentityService {
+  /** Returns the user who has claimed this identity. It counts only if that user's entry agrees. */
+  claimant(id: PeerId): string | undefined
+  /** Records the claim unless there is one already. Returns the user whose claim stands. */
+  claim(id: PeerId, userId: string, publishedKeys?: string): string
+  /** Returns the identity's signed public keys, in base64url. */
+  publishedKeys(id: PeerId): string | undefined
+  deletePublishedKeys(id: PeerId): void
+  /** Returns true if this identity has enrolled with a token that names no user. */
+  isGuest(id: PeerId): boolean
+  addGuest(id: PeerId): void
+}
+
+/** One shard counts the vouchers of the whole network (vouchers.ts). */
+interface VoucherService {
+  /**
+   * Counts one voucher against the daily quota of each of these holders. Returns false, and writes
+   * nothing, if that would exceed a quota.
+   */
+  tryCountVoucher(quotaHolders: string[], quota: number): boolean
+}
+
+/** One shard stores what the client that acts for the application's server must never lose. */
+interface ServerRecordService {
+  addServerRoom(room: string): void
+  serverRooms(): string[]
+}
+
+export interface DirectoryService
+  extends UserService,
+    IdentityService,
+    LoginService,
+    VoucherService,
+    ServerRecordService {}
+
+// ---- finding a shard ----------------------------------------------------------------------------
 
 /** The number of shards in each network. Changing it would hide the existing entries. */
 const SHARDS = 64

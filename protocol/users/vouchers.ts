@@ -1,6 +1,4 @@
-// A new identity normally has to solve a proof of work before the edge admits it. An established
-// peer, the *sponsor*, can spare it that by giving it a *voucher*. This file limits how many
-// vouchers are issued.
+// Limits how many vouchers are issued.
 //
 // Identities are cheap, so a quota per identity alone would let each vouched identity vouch for
 // more. Every voucher therefore also counts against the sponsor's address (or user, on an edge that

@@ -92,7 +92,6 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'protocol/mail/crypto',
       'ratchet.ts',
       'decryption.ts',
-      'introduction.ts',
       'session-start.ts',
     ),
     tests: [

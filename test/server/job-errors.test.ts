@@ -1,8 +1,7 @@
 // Tests which failures of a job the backend reports as its caller's mistake.
 
 import { expect, it } from 'vitest'
-import type { JobContext } from '../../client/server/member/job-context.ts'
-import { sendToRoom, sendToUser } from '../../client/server/member/messages.ts'
+import { type JobContext, sendToRoom, sendToUser } from '../../client/server/member/jobs.ts'
 import { decodeJobResult, encodeFailure } from '../../protocol/server/jobs.ts'
 
 const bug = new TypeError('Cannot read properties of undefined')

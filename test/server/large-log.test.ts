@@ -3,8 +3,7 @@
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { edit, restore } from '../../client/server/documents.ts'
-import { readDocument } from '../../client/server/member/documents.ts'
-import type { JobContext } from '../../client/server/member/job-context.ts'
+import { type JobContext, readDocument } from '../../client/server/member/jobs.ts'
 import type { Transport } from '../../client/server/transport.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 

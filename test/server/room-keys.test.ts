@@ -1,9 +1,8 @@
 // The backend's records of who has which key of a room's document, with the rosters faked.
 
 import { expect, it, vi } from 'vitest'
-import { RoomKeys } from '../../client/server/member/room-keys.ts'
+import { RoomKeys, ROTATION_RETRY_MS } from '../../client/server/member/room-keys.ts'
 import type { RoomRoster } from '../../client/server/member/room-log.ts'
-import { ROTATION_RETRY_MS } from '../../client/server/member/room-rotations.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'

@@ -1,7 +1,7 @@
 // Tests how the callers of an enrolment at one edge share its attempts.
 
 import { expect, it, vi } from 'vitest'
-import { EdgeEnrolment } from '../../client/users/edge-enrolment.ts'
+import { EdgeEnrolment } from '../../client/users/enrolment.ts'
 
 it('keeps sharing an attempt when a discarded one fails', async () => {
   const discarded = Promise.withResolvers<void>()

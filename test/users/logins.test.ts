@@ -6,6 +6,7 @@ import { DAY_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import {
   ABANDONED_MAX,
   abandonedVersions,
+  admitVisit,
   ENDED_LOGINS_MAX,
   finishReplacement,
   hasEnded,
@@ -17,7 +18,6 @@ import {
   withAllLoginsEnded,
   withLoginEnded,
 } from '../../protocol/users/logins.ts'
-import { admitVisit } from '../../protocol/users/visits.ts'
 
 const replace = (logins: Logins, loggedInAtMs: number, nowMs = loggedInAtMs) =>
   admitVisit(logins, { loggedInAtMs, nowMs, wantsReplacement: true })

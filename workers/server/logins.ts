@@ -1,12 +1,8 @@
 // The routes that the login handler of `waypost/server` calls to track and end users' logins. They
-// keep their state in the user's *shard*, the Durable Object that holds that part of the user
-// directory. An ordinary page load thus never wakes the single object that acts for the
-// application's server.
+// keep their state in the user's shard of the directory, so an ordinary page load never wakes the
+// backend. protocol/users/logins.ts has the rules.
 //
 // Every time in a request is by the application's clock, which also dates its logins and tokens.
-//
-// A *login* is a session of the application, identified by the time at which it began. A *visit* is
-// a page's request for a token. protocol/users/logins.ts has the rules.
 
 import { hasEnded } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'

@@ -1,7 +1,4 @@
 // Gives a user the key of a room's document, and has the key rotated when that user's access ends.
-//
-// The *backend* is the Durable Object that acts for the application's server, and supplies the
-// keys. A *lease* holds the rights that the caller's token gives. An open edge has no tokens.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

@@ -1,17 +1,13 @@
-// Refuses replaced identities and revoked tokens. The core calls `admitUser` for every peer that
-// has proved its *identity*, the key pair that all of a user's devices share.
-//
-// The caller's token names its user. The user directory says which identity belongs to which user,
-// and which tokens are revoked. After a theft, a user can *replace* their identity with a new one,
-// and the directory remembers the old peer id.
+// Decides who a request's caller is, and refuses replaced identities and revoked tokens. The core
+// calls `admitUser` for every peer that has proved its identity with a pass. The caller's `access`
+// comes from its token, or from the application's `authorize` hook.
 
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import type { UserEntry } from '../../protocol/users/directory.ts'
+import { isRevoked, mayReplaceIdentity, type UserEntry } from '../../protocol/users/directory.ts'
 import { RESERVE_AFTER_REPLACEMENT_MS } from '../../protocol/users/limits.ts'
-import { isRevoked } from '../../protocol/users/token-rules.ts'
+import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import type { RequestRefusal } from '../core/refusal.ts'
-import { issuedAtMs } from './caller.ts'
 import {
   cachedOwnerEntry,
   cachedUserState,
@@ -19,7 +15,6 @@ import {
   getDirectoryShard,
   invalidateCachedUser,
 } from './directory.ts'
-import { userRefusal } from './refusals.ts'
 
 /**
  * Resolves to a refusal, or to undefined if the caller is admitted. For an admitted user, it leaves
@@ -124,4 +119,68 @@ function mustBypassCache(c: EdgeContext, callerId: PeerId): boolean {
 function mayUseReserve(entry: UserEntry | undefined): boolean {
   const replacedAtMs = entry?.replacedAtMs
   return replacedAtMs !== undefined && Date.now() < replacedAtMs + RESERVE_AFTER_REPLACEMENT_MS
+}
+
+// ---- the caller ---------------------------------------------------------------------------------
+
+/** Counts as earlier than every revocation. */
+const UNKNOWN_ISSUE_TIME_MS = 0
+
+/**
+ * Returns when the caller's access was granted. An `authorize` hook that names no time vouches for
+ * the user right now, while a token without `iat` may be arbitrarily old.
+ */
+export function issuedAtMs(c: EdgeContext): number {
+  const issuedAt = c.get('access')?.issuedAt
+  if (issuedAt) {
+    return issuedAt.getTime()
+  }
+
+  return accessMode(c) === 'hook' ? Date.now() : UNKNOWN_ISSUE_TIME_MS
+}
+
+/** Returns the peer id that the caller's pass proves. */
+export function callerId(c: EdgeContext): PeerId {
+  return peerIdText(c.get('pass').subject)
+}
+
+export function callerMayReplace(c: EdgeContext): boolean {
+  return mayReplaceIdentity(c.get('access') ?? {})
+}
+
+// ---- refusals -----------------------------------------------------------------------------------
+
+const ERRORS = {
+  'identity-conflict': { status: 409, detail: 'this user already has another identity' },
+  'identity-foreign': { status: 403, detail: 'this identity belongs to another user' },
+  'identity-replaced': { status: 403, detail: 'this identity has been replaced' },
+  'not-allowed': {
+    status: 403,
+    detail: 'replacing an identity needs a token with `mayReplaceIdentity: true`',
+  },
+  'device-removed': { status: 403, detail: 'this device has been removed' },
+  'too-many-devices': {
+    status: 409,
+    detail: 'this user already has the maximum number of devices, and all are online',
+  },
+  'token-stale': {
+    status: 403,
+    detail:
+      'this needs a token that was issued (`iat`) within five minutes, and after the last removal of a device',
+  },
+  'token-expired': {
+    status: 403,
+    detail: 'the token was issued before a device was removed or the identity was replaced',
+  },
+} as const
+
+export type UserRefusal = keyof typeof ERRORS
+
+export function isUserRefusal(result: object | UserRefusal): result is UserRefusal {
+  return typeof result === 'string'
+}
+
+export function userRefusal(code: UserRefusal): RequestRefusal {
+  const { status, detail } = ERRORS[code]
+  return { status, code, message: detail, detail }
 }

@@ -1,15 +1,12 @@
-// Reads the user directory of a request's network. The directory says which identity belongs to
-// which user, and which tokens are revoked. It is spread over Durable Objects called *shards*.
-//
-// Every request needs these answers, so each isolate caches them briefly.
+// Reads the user directory of a request's network. Every request needs its answers, so each isolate
+// caches them briefly.
 
 import { KIB } from '../../protocol/core/base/units.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserEntry } from '../../protocol/users/directory.ts'
-import type { UserState } from '../../protocol/users/directory-service.ts'
+import { directoryShard, findOwner, type UserState } from '../../protocol/users/shards.ts'
 import { ENTRY_CACHE_MS } from '../../protocol/users/limits.ts'
-import { directoryShard, findOwner } from '../../protocol/users/shards.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 

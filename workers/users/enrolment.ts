@@ -1,12 +1,5 @@
 // Enrols identities and devices in the user directory. Enrolling a new identity for a known user
 // replaces the old one. protocol/users/directory.ts has the rules.
-//
-// All of a user's devices share one identity, and thus one peer id. The directory is sharded: the
-// shard of the user id holds the user's entry, and the shard of the peer id holds a *claim*, which
-// says whose identity that is.
-//
-// A user replaces their identity if a device was stolen, because the thief then has its key. Part
-// of a user's storage budget is kept as a *reserve* for this.
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -17,14 +10,21 @@ import {
   applyEnrolment,
   type EnrolRequest,
   isEnrolRefusal,
+  isRevoked,
   type UserEntry,
 } from '../../protocol/users/directory.ts'
-import { isRevoked } from '../../protocol/users/token-rules.ts'
 import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'
-import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
+import {
+  callerId,
+  callerMayReplace,
+  issuedAtMs,
+  isUserRefusal,
+  type UserRefusal,
+  userRefusal,
+} from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 import {
   currentUserState,
@@ -32,7 +32,6 @@ import {
   getDirectoryShard,
   invalidateCachedUser,
 } from './directory.ts'
-import { isUserRefusal, type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 
 export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promise<Response> {
@@ -178,9 +177,9 @@ export async function enrolWithoutDevice(
 }
 
 /**
- * Records that a peer id belongs to a *guest*, a caller whose token names no user. The recipient of
- * mail cannot see the sender's token, and asks the directory who the sender is. Without this
- * record, a user could pose as a guest by sending mail with a key that they never enrol.
+ * Records that a peer id belongs to a guest. The recipient of mail cannot see the sender's token,
+ * and asks the directory who the sender is. Without this record, a user could pose as a guest by
+ * sending mail with a key that they never enrol.
  */
 async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
   const access = c.get('access')

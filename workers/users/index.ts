@@ -1,12 +1,5 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
-//
-// The directory maps each user id to the peer id of that user's *identity*, which all of the user's
-// devices share. A device *enrols* to enter itself and its identity there. After a theft, a user
-// replaces the identity by enrolling a new one.
-//
-// To *vouch* for a newcomer is to give it a voucher, with which it can get a pass (the credential
-// that proves its peer id) without doing a proof of work.
 
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -17,20 +10,17 @@ import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { admitUser } from './admission.ts'
-import { removeDevice } from './device-removal.ts'
-import { Device, listDevices } from './devices.ts'
+import { Device, listDevices, removeDevice } from './devices.ts'
 import { enrolCaller } from './enrolment.ts'
 import { findUser } from './lookup.ts'
 import { vouch } from './vouchers.ts'
 
-export { issuedAtMs } from './caller.ts'
+export { issuedAtMs, userRefusal } from './admission.ts'
 export type { DeviceStore } from './devices.ts'
 export { getDirectoryShard, invalidateCachedUser } from './directory.ts'
 export { enrolWithoutDevice } from './enrolment.ts'
-export { eraseUser, isErased } from './erasure.ts'
 export { isEnrolled } from './lookup.ts'
-export { userRefusal } from './refusals.ts'
-export { type Revocation, revokeAccess } from './revocation.ts'
+export { eraseUser, isErased, type Revocation, revokeAccess } from './revocation.ts'
 
 /** The caller needs a pass and, on an edge with access control, a token with any right. */
 const AUTHENTICATED = {}

@@ -1,5 +1,4 @@
-// Handles GET /v1/users, the lookups in the user directory. The directory maps each user id to the
-// peer id of the user's *identity*, which all of the user's devices share.
+// Handles GET /v1/users, the lookups in the user directory.
 //
 //   ?userId=…   answers with the `user`
 //   ?peer=…     answers with the `user` who has or had that identity, or else with `isGuest`
@@ -9,8 +8,7 @@
 // is left out of the answer.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { UserEntry, UserRecord } from '../../protocol/users/directory.ts'
-import { allowedLookups } from '../../protocol/users/token-rules.ts'
+import { allowedLookups, type UserEntry, type UserRecord } from '../../protocol/users/directory.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { findDeviceStore } from './devices.ts'

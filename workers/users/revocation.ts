@@ -1,16 +1,15 @@
-// Ends the access that a user has been granted so far. Removing a device, replacing an identity and
-// the calls of the application's server all go through `revokeAccess`.
-//
-// A user's *identity* is the key pair that all of their devices share, so whoever steals a device
-// can act as that user. A *login* is a session of the application, identified by the time at which
-// it began, and it can fetch new tokens until it is ended.
+// Ends the access that a user has been granted so far. Removing a device, replacing an identity,
+// erasing a user and the other calls of the application's server all go through `revokeAccess`.
 
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LoginId } from '../../protocol/users/logins.ts'
+import { getUserPayer } from '../core/budget.ts'
 import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
-import { refillReserveAndUnban } from './recovery-reserve.ts'
 
 type RevocationDetails =
   /** One device has left by itself, or has been removed by another. */
@@ -57,6 +56,9 @@ declare module '../core/feature.ts' {
      * caused the revocation, and a retry calls it again.
      */
     onAccessRevoked?(c: EdgeContext, revocation: Revocation): Promise<void>
+
+    /** Erases what the feature stores for one identity of a user. It must be safe to repeat. */
+    eraseIdentity?(c: EdgeContext, id: PeerId): Promise<void>
   }
 }
 
@@ -103,7 +105,7 @@ function getConsequences(revocation: Revocation): Consequences {
     case 'signed-out':
       return { loginToEnd: revocation.loginToEnd, isKeyExposed: false }
 
-    // device-removal.ts grants a refill itself, once per token.
+    // devices.ts grants a refill itself, once per token.
     case 'device-removed':
       return { loginToEnd: revocation.loginToEnd, isKeyExposed: true }
 
@@ -122,4 +124,62 @@ function getConsequences(revocation: Revocation): Consequences {
     case 'user-erased':
       return { isKeyExposed: true }
   }
+}
+
+/**
+ * A thief may have used up the user's storage budget, or got the identity banned, and either would
+ * keep the user from locking the thief out. So this refills the reserve, and calls the features'
+ * `pardon` to lift an automatic ban.
+ */
+export async function refillReserveAndUnban(
+  c: EdgeContext,
+  userId: string,
+  refill: Refill,
+): Promise<void> {
+  const budget = new Budget(c.env, c.get('network'), Date.now)
+  const payer = await getUserPayer(c, userId)
+  await budget.refillReserve(payer, refill)
+
+  const entry = await getDirectoryShard(c, userId).entry(userId)
+  if (entry !== undefined) {
+    await Promise.all(c.get('features').map(({ pardon }) => pardon?.(c, parsePeerId(entry.id))))
+  }
+}
+
+// ---- erasing a user -----------------------------------------------------------------------------
+//
+// The directory keeps the user's id, the peer ids of their identities, and the times up to which
+// their logins and tokens have ended. Without those, an old token or key would work again.
+
+interface Erasure {
+  readonly userId: string
+  /** Logins that began up to this time end. Both times are by the application's clock. */
+  readonly loginsUntilMs: number
+  /** Tokens that were issued before this time are refused. */
+  readonly beforeMs: number
+}
+
+/** Each step is safe to repeat, so after a failure the caller simply starts again. */
+export async function eraseUser(c: EdgeContext, erasure: Erasure): Promise<void> {
+  const { userId, loginsUntilMs, beforeMs } = erasure
+  const shard = getDirectoryShard(c, userId)
+
+  // Access ends first, so that no device can put back what we delete. If the application does not
+  // date its logins, none is ended here, and its own handler has to refuse the user.
+  await shard.endAllLogins(userId, loginsUntilMs)
+  await revokeAccess(c, { userId, reason: 'user-erased', beforeMs })
+
+  const identities = await shard.eraseUser(userId)
+  invalidateCachedUser(c, userId, identities)
+
+  for (const id of identities) {
+    await getDirectoryShard(c, id).deletePublishedKeys(id)
+    await Promise.all(c.get('features').map((feature) => feature.eraseIdentity?.(c, id)))
+  }
+}
+
+/** Resolves to true if the user was erased, and has not logged in since. */
+export async function isErased(c: EdgeContext, userId: string): Promise<boolean> {
+  const owner = await getDirectoryShard(c, userId).owner(userId)
+  return owner?.isErased === true
 }

@@ -1,6 +1,4 @@
-// Issues vouchers. A newcomer may have to do a proof of work before the edge admits it. A peer
-// whose identity has existed for a while, the *sponsor*, can get a voucher that spares the newcomer
-// this work. protocol/users/vouchers.ts explains their quota.
+// Issues vouchers to sponsors. protocol/users/vouchers.ts explains their quota.
 
 import { isAccount } from '../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -12,7 +10,7 @@ import { makeVoucher } from '../core/admission.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { callerId } from './caller.ts'
+import { callerId } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 import { getDirectoryShard } from './directory.ts'
 
@@ -43,7 +41,7 @@ export async function vouch(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * Counts a voucher against two quotas: the sponsor's, and that of its *payer*, which is its user or
+ * Counts a voucher against two quotas: the sponsor's, and that of its payer, which is its user or
  * else its IP address. Resolves to false if either is used up.
  */
 async function tryCountVoucher(c: EdgeContext, sponsor: PeerId, quota: number): Promise<boolean> {

@@ -1,12 +1,12 @@
-// Runs the jobs of the *backend*, the Durable Object that acts for the application's server, with
-// an ordinary Waypost client. The object calls `run` for each job, and `resume` when its alarm
-// fires.
+// Runs the backend's jobs with an ordinary Waypost client. The Durable Object calls `run` for each
+// job, and `resume` when its alarm fires.
 //
-// Concurrent jobs share one open client, the *session*, which is closed soon after the last of
-// them. Cloudflare may stop the object at any moment, with mail still unsent, so an alarm is
-// pending whenever a session is open. Once it has closed, the alarm stays only if mail is left,
-// or a job has been stored for later.
+// Concurrent jobs share one session, which is closed soon after the last of them. Cloudflare may
+// stop the object at any moment, with mail still unsent, so an alarm is pending whenever a session
+// is open. Once it has closed, the alarm stays only if mail is left, or a job has been stored for
+// later.
 
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
@@ -18,16 +18,26 @@ import { decodeJob, encodeFailure, encodeResult, type Job } from '../../../proto
 import {
   type MailSchedule,
   NO_MAIL,
+  retryDelayMs,
   scheduleAfterClosing,
   scheduleWhileOpen,
 } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
-import { eraseReplacedIdentity } from './backend-identity.ts'
 import { IdlePool } from './idle-pool.ts'
-import type { JobContext } from './job-context.ts'
-import { JOBS } from './jobs.ts'
-import { LaterJobs } from './later-jobs.ts'
-import { BackendSession } from './session.ts'
+import { type JobContext, JOBS } from './jobs.ts'
+import { BackendSession, eraseReplacedIdentity } from './session.ts'
+
+const LATER_PREFIX = 'later/'
+/** The first key after all those with the prefix, because '0' follows '/' in ASCII. */
+const LATER_PREFIX_END = 'later0'
+
+interface LaterJob {
+  readonly job: Job
+  readonly dueAtMs: number
+  readonly attempts: number
+}
+
+const decodeLaterJob = (bytes: Uint8Array) => decodeCbor(bytes)[0] as LaterJob
 
 /** Opening the client costs more than most jobs, so a burst of calls should share it. */
 const SESSION_IDLE_MS = 5_000
@@ -39,7 +49,6 @@ const SCHEDULE_STORAGE_KEY = 'mail-schedule'
 
 export class BackendClient implements JobRunner {
   readonly #host: BackendHost
-  readonly #laterJobs: LaterJobs
   readonly #context: JobContext
   /** When the alarm must open a session to retry unsent mail, and how often it has done so. */
   #mailSchedule: MailSchedule
@@ -48,7 +57,6 @@ export class BackendClient implements JobRunner {
     eraseReplacedIdentity(host)
 
     this.#host = host
-    this.#laterJobs = new LaterJobs(host.store)
 
     const stored = readValue(host.store, SCHEDULE_STORAGE_KEY)
     this.#mailSchedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
@@ -64,10 +72,7 @@ export class BackendClient implements JobRunner {
     this.#context = {
       host,
       withSession: (work) => sessions.use(ONLY_SESSION, work),
-      runLater: (job, atMs) => {
-        this.#laterJobs.add(job, atMs)
-        this.#setAlarm()
-      },
+      runLater: (job, atMs) => this.#runLater(job, atMs),
     }
   }
 
@@ -87,7 +92,7 @@ export class BackendClient implements JobRunner {
       this.#armMailRetry()
     }
 
-    await this.#laterJobs.runDue((job) => this.#runJob(job), logFailure('doing a stored job'))
+    await this.#runDueJobs()
 
     if (isMailDue) {
       await this.#context
@@ -151,10 +156,59 @@ export class BackendClient implements JobRunner {
   }
 
   #setAlarm(): void {
-    const times = [this.#mailSchedule.wakeAtMs, ...this.#laterJobs.dueTimesMs].filter(
-      (atMs) => atMs !== undefined,
-    )
+    const jobTimes = this.#readLaterJobs().map(({ dueAtMs }) => dueAtMs)
+    const times = [this.#mailSchedule.wakeAtMs, ...jobTimes].filter((atMs) => atMs !== undefined)
     this.#host.setAlarm(times.length > 0 ? Math.min(...times) : undefined)
+  }
+
+  // ---- jobs that are stored for later -----------------------------------------------------------
+
+  /**
+   * Schedules a job. Only one job of each name is stored, so if there is one already, the earlier
+   * of the two times applies.
+   */
+  #runLater(job: Job, atMs: number): void {
+    const existing = this.#readLaterJobs().find((stored) => stored.job.name === job.name)
+    const dueAtMs = Math.min(atMs, existing?.dueAtMs ?? Infinity)
+    this.#saveLaterJob({ job, dueAtMs, attempts: 0 })
+    this.#setAlarm()
+  }
+
+  /** Runs the jobs that are due, one at a time. One that fails stays stored, with a later time. */
+  async #runDueJobs(): Promise<void> {
+    const due = this.#readLaterJobs().filter(({ dueAtMs }) => dueAtMs <= wallClockMs())
+
+    for (const { job, attempts } of due) {
+      // The retry is stored first, because the object may be stopped during the job.
+      const dueAtMs = wallClockMs() + retryDelayMs(attempts)
+      const retry = this.#saveLaterJob({ job, dueAtMs, attempts: attempts + 1 })
+      await this.#runJob(job).then(
+        () => this.#deleteUnlessChanged(job, retry),
+        logFailure('doing a stored job'),
+      )
+    }
+  }
+
+  /**
+   * Deletes a job that has succeeded. If its entry has changed, the job was added again while it
+   * ran, and stays stored so that it runs once more.
+   */
+  #deleteUnlessChanged({ name }: Job, expected: Uint8Array): void {
+    const key = LATER_PREFIX + name
+    const stored = readValue(this.#host.store, key)
+    if (stored !== undefined && equalBytes(stored, expected)) {
+      this.#host.store.write(new Map([[key, undefined]]))
+    }
+  }
+
+  #readLaterJobs(): LaterJob[] {
+    return this.#host.store.read(LATER_PREFIX, LATER_PREFIX_END).map(({ bytes }) => decodeLaterJob(bytes))
+  }
+
+  #saveLaterJob(later: LaterJob): Uint8Array {
+    const bytes = encodeCbor([later], later.job.name)
+    this.#host.store.write(new Map([[LATER_PREFIX + later.job.name, bytes]]))
+    return bytes
   }
 }
 

@@ -1,6 +1,5 @@
-// The *backend*, the Durable Object that acts for the application's server, runs an ordinary
-// Waypost client. This file gives that client a `fetch` and WebSockets that call the edge's request
-// handler directly. The object could not reach its edge over a network: it does not know the
+// Gives the backend's client a `fetch` and WebSockets that call the edge's request handler
+// directly. The Durable Object could not reach its edge over a network: it does not know the
 // address, and a Worker may not be allowed to call itself.
 
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'

@@ -1,23 +1,23 @@
-// Stores a client's encrypted data in a Durable Object, as IndexedDB does in a browser. That client
-// is the *backend*, which acts for the application's server.
-//
-// Cloudflare runs one instance of an object at a time, so locks can live in memory.
+// Stores the encrypted data of the backend's client in its Durable Object, as IndexedDB does in a
+// browser. Cloudflare runs one instance of an object at a time, so locks can live in memory.
 
+import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { BackendStore } from '../../../protocol/server/backend-host.ts'
 import type { Changes } from '../../core/internals.ts'
 import { type Fence, type Rows, wrapStorageErrors } from '../../hosted.ts'
-import { MemoryLocks } from './memory-locks.ts'
 
 const PREFIX = 'device/'
 
 export class ObjectRows implements Rows {
   readonly #store: BackendStore
   /**
-   * The current token of each fence, by name. A *fence* stops a writer that has lost its lock: the
+   * The current token of each fence, by name. A fence stops a writer that has lost its lock: the
    * next holder sets a new token, and writes that still carry the old one fail.
    */
   readonly #fences = new Map<string, string>()
-  readonly #locks = new MemoryLocks()
+
+  /** For each lock, a promise that resolves when everyone who has asked for it so far is done. */
+  readonly #queueEnds = new Map<string, Promise<unknown>>()
 
   constructor(store: BackendStore) {
     this.#store = store
@@ -50,8 +50,30 @@ export class ObjectRows implements Rows {
     this.#fences.set(name, token)
   }
 
-  lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
-    return this.#locks.acquire(name, signal)
+  /** Resolves to the function that releases the lock, once all earlier holders have released it. */
+  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
+    const ourTurn = this.#queueEnds.get(name) ?? Promise.resolve()
+    const { promise: released, resolve: release } = Promise.withResolvers<void>()
+
+    // The next caller waits for everyone before us, and then for our release.
+    const queueEnd = ourTurn.then(() => released)
+    this.#queueEnds.set(name, queueEnd)
+
+    // Forget the lock once it is free, unless someone has queued behind us.
+    void queueEnd.then(() => {
+      if (this.#queueEnds.get(name) === queueEnd) {
+        this.#queueEnds.delete(name)
+      }
+    })
+
+    try {
+      await orAborted(ourTurn, signal)
+      return release
+    } catch (error) {
+      // A caller that gives up must not block those that are queued behind it.
+      release()
+      throw error
+    }
   }
 
   close(): void {}

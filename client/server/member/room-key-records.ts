@@ -1,8 +1,4 @@
 // Reads and writes the records of room-keys.ts. Each method that writes does so atomically.
-//
-// A *holder* is a user who has been given the key of a room's document. An *intent* is a rotation
-// of that key which has been decided but not yet finished. Each rotation starts a new *generation*
-// of keys.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { type BackendStore, readValue } from '../../../protocol/server/backend-host.ts'

@@ -1,25 +1,24 @@
-// Hands out the keys of the rooms' documents, and records who holds them. When a holder loses
-// access, key-holders.ts decides when the key is *rotated* (replaced), and room-rotations.ts does
-// that. All of this runs in the Durable Object that acts for the application's server.
+// Hands out the keys of the rooms' documents, records who holds them, and rotates them. When a
+// holder loses access, protocol/server/key-holders.ts decides when the rotation is due. No key is
+// handed out while a rotation is due, or before its user has been recorded as a holder.
 //
-// All users with one role in a room share a key. The time between two rotations is an *epoch*, and
-// its `generation` is the hash that names it. No key is handed out while a rotation is due, or
-// before its user has been recorded as a holder.
-//
-// A rotation is first stored as an *intent*, and later written to the document's *roster*, its list
-// of members. `syncAndRotate` reads the roster, and carries out any rotation that is due.
+// The backend can be stopped at any time. So each rotation is first stored as an intent, which is
+// deleted only once the edge has the document's new list of members. `#syncAndRotate` reads that
+// list, and carries out any rotation that is due. The alarm finishes the rotations that were
+// postponed or interrupted.
 //
 // If our storage has been restored from a backup, a key may have holders that we do not know of.
-// `scheduleAllIfRestored` notices that, and makes a rotation of every room due.
+// `#scheduleAllIfRestored` notices that, and makes a rotation of every room due.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../../protocol/documents/room-key.ts'
-import type { BackendHost } from '../../../protocol/server/backend-host.ts'
+import type { BackendHost, BackendStore, Safeguard } from '../../../protocol/server/backend-host.ts'
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import {
   type AccessChange,
@@ -31,8 +30,17 @@ import {
   type RevocationCause,
 } from '../../../protocol/server/key-holders.ts'
 import { type HolderRecord, type Intent, RoomKeyRecords } from './room-key-records.ts'
-import type { RoomEpoch } from './room-log.ts'
-import { ROTATIONS_PER_JOB, RoomRotations, type RotationPorts } from './room-rotations.ts'
+import type { RoomEpoch, RoomRoster } from './room-log.ts'
+
+/** Each rotation holds a roster in memory, and a socket. */
+const PARALLEL_ROTATIONS = 4
+/**
+ * Maximum number of rotations in one request or alarm. Each takes a few calls to other Durable
+ * Objects, and Cloudflare allows a request only 1,000 of those.
+ */
+const ROTATIONS_PER_JOB = 100
+/** An intent that is still stored after this time has been interrupted, and is tried again. */
+export const ROTATION_RETRY_MS = 30_000
 
 /**
  * If a client reports that the edge has denied its key, we read the roster again, but at most this
@@ -53,7 +61,18 @@ const COSTS = {
 /** The user's token is valid, but allows no role in the room. */
 const TOKEN_WITHOUT_ACCESS: AccessChange = { kind: 'newToken', role: 'none' }
 
-export interface RoomKeyPorts extends RotationPorts {
+export interface RoomKeyPorts {
+  readonly host: {
+    readonly store: BackendStore
+    /** Keeps a list of the rooms in another object, in case `store` is lost. */
+    readonly safeguard: Pick<Safeguard, 'addRoom' | 'rooms'>
+    /** Changes whenever `store` is restored from a backup. */
+    readonly restoreId: string
+  }
+  nowMs(): number
+  /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
+  wakeAt(atMs: number): void
+  withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
   readonly pay: BackendHost['pay']
   /** Resolves to the secret from which the users with this role derive their keys. */
   deriveSeed(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
@@ -64,12 +83,13 @@ type GrantRequest = JobInput<'grantRoomKey'>
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
   readonly #records: RoomKeyRecords
-  readonly #rotations: RoomRotations
+
+  /** The queue of each room that has a task running. */
+  readonly #queues = new Map<string, SerialQueue>()
 
   constructor(ports: RoomKeyPorts) {
     this.#ports = ports
     this.#records = new RoomKeyRecords(ports.host.store)
-    this.#rotations = new RoomRotations(ports, this.#records)
   }
 
   /**
@@ -78,10 +98,10 @@ export class RoomKeys {
    */
   grant(request: GrantRequest): Promise<RoomKey> {
     const { room, userId, role, payer } = request
-    return this.#rotations.runExclusively(room, async () => {
+    return this.#runExclusively(room, async () => {
       const isNewRoom = this.#records.room(room) === undefined
       await Promise.all([
-        this.#rotations.scheduleAllIfRestored(),
+        this.#scheduleAllIfRestored(),
         isNewRoom ? this.#ports.pay(payer, COSTS.room) : undefined,
       ])
 
@@ -102,21 +122,21 @@ export class RoomKeys {
     userId: string,
     cause: RevocationCause,
   ): Promise<{ readonly isDone: boolean }> {
-    await this.#rotations.scheduleAllIfRestored()
+    await this.#scheduleAllIfRestored()
 
     // The user may also have the key of any room whose holders we do not know.
     const withUnknownHolders = this.#records.intents().filter((intent) => intent.hasUnknownHolders)
     const dueRooms = this.#scheduleRotationsFor(userId, { kind: 'revoked', cause })
     const rooms = [...new Set([...dueRooms, ...withUnknownHolders.map(({ room }) => room)])]
 
-    await this.#rotations.rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
+    await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
 
   /** Call this when the user has been refused access to the room. It goes by our records alone. */
   async revokeInRoom(userId: string, room: string): Promise<void> {
     const dueRooms = this.#scheduleRotationsFor(userId, TOKEN_WITHOUT_ACCESS, room)
-    await this.#rotations.rotateAll(dueRooms)
+    await this.#rotateAll(dueRooms)
   }
 
   /**
@@ -124,7 +144,7 @@ export class RoomKeys {
    * Later grants then have to read the document's roster of members, and so learn of the deletion.
    */
   stopGrantsAndDelete(room: string, remove: () => Promise<void>): Promise<void> {
-    return this.#rotations.runExclusively(room, async () => {
+    return this.#runExclusively(room, async () => {
       const recorded = this.#records.room(room)
       if (recorded !== undefined) {
         this.#records.saveRoom(room, { ...recorded, roles: [] })
@@ -139,19 +159,14 @@ export class RoomKeys {
    * while it was deleted, and a deleted document's key cannot be rotated.
    */
   undeleteAndRotate(room: string, undelete: () => Promise<void>): Promise<void> {
-    return this.#rotations.runExclusively(room, async () => {
+    return this.#runExclusively(room, async () => {
       const intent = { room, atMs: this.#ports.nowMs(), hasUnknownHolders: true }
-      this.#rotations.scheduleWakeUp([intent])
+      this.#scheduleWakeUp([intent])
       this.#records.saveIntent(intent)
 
       await undelete()
-      await this.#rotations.syncAndRotate(room)
+      await this.#syncAndRotate(room)
     })
-  }
-
-  /** Finishes the rotations that were postponed or interrupted. */
-  rotateDue(): Promise<void> {
-    return this.#rotations.rotateDue()
   }
 
   async #grantToUser(
@@ -191,15 +206,15 @@ export class RoomKeys {
    */
   async #ensureCurrentEpoch({ room, role, denied }: GrantRequest): Promise<RoomEpoch> {
     const recorded = this.#records.room(room)
-    if (recorded === undefined || !recorded.roles.includes(role) || this.#rotations.isDue(room)) {
-      return this.#rotations.syncAndRotate(room, role)
+    if (recorded === undefined || !recorded.roles.includes(role) || this.#isDue(room)) {
+      return this.#syncAndRotate(room, role)
     }
 
     // If the client reports that the edge has denied the very key that we have on record, either
     // the edge or we have lost data. The roster then shows what is current.
     const isDenied = denied?.generation === recorded.generation && denied.role === role
     const mayReread = this.#ports.nowMs() >= recorded.readAtMs + REREAD_INTERVAL_MS
-    return isDenied && mayReread ? this.#rotations.syncAndRotate(room, role) : recorded
+    return isDenied && mayReread ? this.#syncAndRotate(room, role) : recorded
   }
 
   #checkRate(userId: string, room: string): void {
@@ -250,10 +265,160 @@ export class RoomKeys {
       }
     }
 
-    this.#rotations.scheduleWakeUp(intents)
+    this.#scheduleWakeUp(intents)
     this.#records.updateHolders(userId, changedHolders, intents)
 
     return intents.filter(({ atMs }) => atMs <= nowMs).map(({ room }) => room)
+  }
+
+  // ---- rotating ---------------------------------------------------------------------------------
+
+  /** Finishes the rotations that were postponed or interrupted. */
+  async rotateDue(): Promise<void> {
+    const intents = this.#records.intents()
+    this.#scheduleWakeUp(intents)
+
+    const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
+    await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
+  }
+
+  /**
+   * If the storage has been lost or restored from a backup, our records may omit users who were
+   * given a key. So we schedule an immediate rotation of every room, once for each such restore.
+   */
+  async #scheduleAllIfRestored(): Promise<void> {
+    const { safeguard, restoreId } = this.#ports.host
+    const isRestoreHandled = () => this.#records.restoreId === restoreId
+    if (isRestoreHandled()) {
+      return
+    }
+
+    // A concurrent call may do this work while we wait for the list of rooms.
+    const safeguardedRooms = await safeguard.rooms()
+    if (isRestoreHandled()) {
+      return
+    }
+
+    const recordedRooms = this.#records.roomNames()
+    const atMs = this.#ports.nowMs()
+    const intents = [...safeguardedRooms, ...recordedRooms].map((room) => ({
+      room,
+      atMs,
+      hasUnknownHolders: true,
+    }))
+
+    this.#scheduleWakeUp(intents)
+    this.#records.saveRestore(restoreId, intents)
+  }
+
+  /**
+   * Sets the alarm for the earliest intent. An intent that is due now is about to be carried out,
+   * so its alarm is for a retry, in case that is interrupted.
+   */
+  #scheduleWakeUp(intents: readonly Intent[]): void {
+    const nowMs = this.#ports.nowMs()
+    const retryAtMs = nowMs + ROTATION_RETRY_MS
+    const wakeTimes = intents.map(({ atMs }) => (atMs > nowMs ? atMs : retryAtMs))
+
+    if (wakeTimes.length > 0) {
+      const earliestMs = wakeTimes.reduce((a, b) => Math.min(a, b))
+      this.#ports.wakeAt(earliestMs)
+    }
+  }
+
+  /**
+   * Rotates the keys of these rooms, a few at a time. If one fails, the others are still rotated,
+   * and the first error is thrown at the end.
+   */
+  async #rotateAll(rooms: readonly string[]): Promise<void> {
+    const waiting = [...rooms]
+    const errors: unknown[] = []
+
+    const work = async () => {
+      for (let room = waiting.pop(); room !== undefined; room = waiting.pop()) {
+        await this.#rotateIfDue(room).catch((error) => errors.push(error))
+      }
+    }
+
+    await Promise.all(Array.from({ length: PARALLEL_ROTATIONS }, work))
+
+    if (errors.length > 0) {
+      throw errors[0]
+    }
+  }
+
+  #rotateIfDue(room: string): Promise<void> {
+    return this.#runExclusively(room, async () => {
+      if (!this.#isDue(room)) {
+        return
+      }
+
+      try {
+        await this.#syncAndRotate(room)
+      } catch (error) {
+        if (!(error instanceof WaypostError && error.code === 'deleted')) {
+          throw error
+        }
+
+        // A deleted document cannot be rotated, so we drop the intent. If the document is restored,
+        // its key is rotated anyway.
+        this.#records.deleteIntent(room)
+      }
+    })
+  }
+
+  #isDue(room: string): boolean {
+    const intent = this.#records.intent(room)
+    return intent !== undefined && intent.atMs <= this.#ports.nowMs()
+  }
+
+  /**
+   * Reads the roster, and rotates the keys if necessary. With `role`, it also makes sure that the
+   * users with that role have a key. Call this within `#runExclusively`.
+   */
+  #syncAndRotate(room: string, role?: GroupRole): Promise<RoomEpoch> {
+    return this.#ports.withRoster(room, async (roster) => {
+      const recorded = this.#records.room(room)
+
+      if (recorded === undefined) {
+        await this.#ports.host.safeguard.addRoom(room)
+      }
+
+      // If we have no record of the current epoch, we cannot know who has its keys.
+      const isEpochUnknown = recorded?.generation !== roster.epoch.generation
+      const mustRotate = isEpochUnknown || this.#isDue(room)
+      if (mustRotate) {
+        await roster.rotate()
+      }
+
+      if (role !== undefined) {
+        await roster.addGroup(role)
+      }
+
+      // `roster.epoch` now reflects the changes above.
+      const record = { ...roster.epoch, readAtMs: this.#ports.nowMs() }
+      if (mustRotate) {
+        this.#records.saveRotatedRoom(room, record) // This also deletes the intent.
+      } else {
+        this.#records.saveRoom(room, record)
+      }
+
+      return roster.epoch
+    })
+  }
+
+  /** Runs the tasks of one room one after another. */
+  async #runExclusively<Result>(room: string, task: () => Promise<Result>): Promise<Result> {
+    const queue = this.#queues.get(room) ?? new SerialQueue()
+    this.#queues.set(room, queue)
+
+    try {
+      return await queue.run(task)
+    } finally {
+      if (queue.size === 0 && this.#queues.get(room) === queue) {
+        this.#queues.delete(room)
+      }
+    }
   }
 }
 

@@ -1,17 +1,26 @@
-// A *session* is one run of the backend's Waypost client, from the first job after a pause until
-// there is no more work. It holds the client, and pools of the rooms and documents that jobs have
-// open. backend-client.ts opens and closes it.
-//
-// The *backend* is the Durable Object that acts for the application's server.
+// Opens a session of the backend, which holds its Waypost client, and pools of the rooms and
+// documents that jobs have open. The keys of the rooms' documents come from this client's identity.
 
+import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
+import { SECRET_LENGTH_MIN } from '../../../protocol/core/admission/keys.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { decode, encode, u32 } from '../../../protocol/core/base/codec.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import type { BackendHost } from '../../../protocol/server/backend-host.ts'
+import {
+  BACKEND_SETTINGS,
+  type BackendHost,
+  readValue,
+} from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
 import { getFeatureHost, nowMs, type ReadyRoom, type ReadyWaypost } from '../../core/index.ts'
-import type { MailStatus } from '../../mail/index.ts'
-import { connectBackend } from './backend-identity.ts'
+import { openSuite } from '../../core/internals.ts'
+import { createHostedClient } from '../../hosted.ts'
+import { type MailStatus, openMail } from '../../mail/index.ts'
 import { IdlePool } from './idle-pool.ts'
+import { localNetwork } from './local-network.ts'
+import { ObjectRows } from './object-rows.ts'
 import { RoomLog } from './room-log.ts'
 
 /**
@@ -94,4 +103,101 @@ export class BackendSession {
     await Promise.all([this.rooms.closeAll(), this.documents.closeAll()])
     await this.waypost.close()
   }
+}
+
+// ---- the backend's identity ---------------------------------------------------------------------
+//
+// Backups copy the object's storage, so the identity is derived from the Worker's secrets on each
+// start, and is never stored. If those secrets change, the user directory refuses the new identity
+// like that of any user, and putting them back repairs that. The backend replaces its identity in
+// the directory, which is final, only if the operator has raised BACKEND_KEY_VERSION.
+
+/** Holds the version of the identity that the directory has, unless that is the first. */
+const ENROLLED_VERSION_KEY = 'key-version'
+const FIRST_VERSION = 1
+
+/**
+ * A value can have several megabytes, so only this many are read at once in order to erase them.
+ */
+const ERASED_PER_BATCH = 8
+/** Sorts after every key in the store. */
+const END_OF_KEYS = '~'
+
+async function connectBackend(host: BackendHost): Promise<ReadyWaypost> {
+  const isReplacing = isReplacementDue(host)
+  const client = createHostedClient({
+    ...localNetwork(host.env),
+    edge: new URL(LOCAL_ORIGIN),
+    network: host.network,
+    rows: new ObjectRows(host.store),
+    secret: await deriveSecret(host),
+    replace: isReplacing ? { identity: true } : undefined,
+  })
+
+  openMail(client)
+  const waypost = await client.ready.catch(explainRefusal)
+
+  if (isReplacing) {
+    host.store.write(new Map([[ENROLLED_VERSION_KEY, encode(u32, keyVersion(host))]]))
+  }
+
+  return waypost
+}
+
+/**
+ * Empties the store if the identity is about to be replaced. It then describes documents and mail
+ * that the new identity cannot use, and is encrypted with a key that may have leaked. Call this
+ * before anything reads the store.
+ */
+export function eraseReplacedIdentity(host: BackendHost): void {
+  if (!isReplacementDue(host)) {
+    return
+  }
+
+  const readBatch = () => host.store.read('', END_OF_KEYS, ERASED_PER_BATCH)
+  for (let batch = readBatch(); batch.length > 0; batch = readBatch()) {
+    host.store.write(new Map(batch.map(({ key }) => [key, undefined])))
+  }
+}
+
+function keyVersion({ env }: BackendHost): number {
+  return BACKEND_SETTINGS.BACKEND_KEY_VERSION.read('BACKEND_KEY_VERSION', env.BACKEND_KEY_VERSION)
+}
+
+function isReplacementDue(host: BackendHost): boolean {
+  const stored = readValue(host.store, ENROLLED_VERSION_KEY)
+  const enrolledVersion = stored === undefined ? FIRST_VERSION : decode(u32, stored)
+  return keyVersion(host) > enrolledVersion
+}
+
+/** The label differs from that of users' secrets, so no user id yields the same one. */
+async function deriveSecret(host: BackendHost): Promise<Uint8Array> {
+  const serverSecret = host.env.BACKEND_SECRET || host.env.IDENTITY_SECRET || ''
+  if (serverSecret.length < SECRET_LENGTH_MIN) {
+    const problem = `the edge needs a BACKEND_SECRET or an IDENTITY_SECRET of at least ${SECRET_LENGTH_MIN} characters, to derive the backend's keys`
+    throw new WaypostError('unsupported', problem, {
+      hint: 'Set a random BACKEND_SECRET on the edge, and keep a copy of it.',
+    })
+  }
+
+  const { hash } = await openSuite()
+  const label = `waypost/1 backend identity ${keyVersion(host)} ${host.network}`
+  return hash.hmac(utf8(serverSecret), utf8(label))
+}
+
+/** The client's own errors for a refused identity speak of users and logins. */
+function explainRefusal(error: unknown): never {
+  const isRefused =
+    error instanceof WaypostError &&
+    (error.code === 'identity-conflict' || error.reason === 'identity-replaced')
+  if (!isRefused) {
+    throw error
+  }
+
+  const problem =
+    "the backend's keys have changed, because the edge has another IDENTITY_SECRET, BACKEND_SECRET or BACKEND_KEY_VERSION than before"
+  throw new WaypostError('identity-conflict', problem, {
+    cause: error,
+    hint: "Put the former value back. If it is lost or has leaked, raise BACKEND_KEY_VERSION, which gives up all rooms' documents.",
+  })
 }

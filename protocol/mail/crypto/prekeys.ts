@@ -67,7 +67,7 @@ export const PREKEYS = t.prefixed(
     /** The newest prekey comes first, here and in `oneTime`. */
     signed: shortList(SIGNED_PREKEY),
     oneTime: shortList(ONE_TIME_PREKEY),
-    /** The sessions that began without a one-time prekey (see replay-list.ts). */
+    /** The sessions that began without a one-time prekey. */
     replayList: shortList(REPLAY_ENTRY),
   }),
 )
