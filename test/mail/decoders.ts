@@ -26,8 +26,8 @@ export const decoders: Decoders = {
   'protocol/mail/envelope-content.ts': {
     tryDecodeContent,
     ownCopy: ofCodec(OWN_COPY),
+    acknowledgement: ofCodec(ACKNOWLEDGEMENT),
   },
-  'protocol/mail/envelope-content.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
   'protocol/mail/probe.ts': { tryDecodeProbe },
   'protocol/mail/frames.ts': { tryDecodeMail },
   'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },

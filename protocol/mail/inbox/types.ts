@@ -120,7 +120,7 @@ export interface StoredInbox {
 // disturb the records of another.
 
 /** Identifies a message by its number in one of its sender's sequences of messages. */
-export interface MessagePosition {
+interface MessagePosition {
   readonly sequenceId: string
   readonly number: number
 }

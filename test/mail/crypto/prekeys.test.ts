@@ -280,7 +280,6 @@ describe('a malicious edge', () => {
         'protocol/mail/crypto/layout.ts',
         'protocol/mail/crypto/labels.ts',
         'protocol/mail/crypto/prekey-publication.ts',
-        'protocol/mail/crypto/prekey-publication.ts',
         'protocol/core/crypto/suite.ts',
         'protocol/mail/limits.ts',
         'protocol/core/base/units.ts',
