@@ -1,8 +1,8 @@
-// The backend's records of who has which key of a room's document, with the rosters faked.
+// The backend's records of who has which key of a room's document, with the ACLs faked.
 
 import { expect, it, vi } from 'vitest'
 import { RoomKeys, ROTATION_RETRY_MS } from '../../client/server/member/room-keys.ts'
-import type { RoomRoster } from '../../client/server/member/room-log.ts'
+import type { RoomAcl } from '../../client/server/member/room-log.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
@@ -14,7 +14,7 @@ const PAYER = 7
 
 class Backend {
   readonly rows = new Map<string, Uint8Array>()
-  readonly rosters = new Map<string, { epoch: number; roles: GroupRole[] }>()
+  readonly acls = new Map<string, { epoch: number; roles: GroupRole[] }>()
   readonly unreachable = new Set<string>()
   readonly connections = { total: 0, open: 0, peak: 0 }
   readonly safeguarded = new Set<string>()
@@ -51,7 +51,7 @@ class Backend {
       wakeAt: (atMs) => {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
       },
-      withRoster: (room, work) => this.#connect(room, work),
+      withAcl: (room, work) => this.#connect(room, work),
       deriveSeed: async ({ generation }, role) => utf8(`${generation} ${role}`),
     })
   }
@@ -61,7 +61,7 @@ class Backend {
   }
 
   epochOf(room = 'board'): number | undefined {
-    return this.rosters.get(room)?.epoch
+    return this.acls.get(room)?.epoch
   }
 
   async ringAlarm(): Promise<void> {
@@ -70,14 +70,14 @@ class Backend {
     await this.keys.rotateDue()
   }
 
-  async #connect<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>) {
+  async #connect<Result>(room: string, work: (acl: RoomAcl) => Promise<Result>) {
     if (this.unreachable.has(room)) {
       throw new Error('unreachable')
     }
 
-    const state = this.rosters.get(room) ?? { epoch: 0, roles: [] }
-    this.rosters.set(room, state)
-    const roster: RoomRoster = {
+    const state = this.acls.get(room) ?? { epoch: 0, roles: [] }
+    this.acls.set(room, state)
+    const acl: RoomAcl = {
       get epoch() {
         return { id: room, generation: `${room} ${state.epoch}`, roles: state.roles }
       },
@@ -95,7 +95,7 @@ class Backend {
     connections.open += 1
     connections.peak = Math.max(connections.peak, connections.open)
 
-    return work(roster).finally(() => {
+    return work(acl).finally(() => {
       connections.open -= 1
     })
   }
@@ -356,7 +356,7 @@ it('creates no document and hands out no key if the user cannot pay', async () =
   const backend = new Backend()
   backend.pay.mockRejectedValueOnce(new Error('quota'))
   await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
-  expect(backend.rosters.size).toBe(0)
+  expect(backend.acls.size).toBe(0)
 
   await backend.grant('bob', 'read')
   await backend.keys.revokeEverywhere('bob', 'device-removed')

@@ -216,7 +216,7 @@ const getRoomKeys = oncePer(
       nowMs: wallClockMs,
       pay: (payer, cost) => context.host.pay(payer, cost),
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
-      withRoster: (room, work) =>
+      withAcl: (room, work) =>
         context.withSession(async ({ waypost }) => {
           const log = await RoomLog.open(waypost, room, 'roster')
           return work(log).finally(() => log.close())

@@ -3,7 +3,7 @@
 // handed out while a rotation is due, or before its user has been recorded as a holder.
 //
 // The backend can be stopped at any time. So each rotation is first stored as an intent, which is
-// deleted only once the edge has the document's new list of members. `#syncAndRotate` reads that
+// deleted only once the edge has the document's new ACL. `#syncAndRotate` reads that
 // list, and carries out any rotation that is due. The alarm finishes the rotations that were
 // postponed or interrupted.
 //
@@ -30,9 +30,9 @@ import {
   type RevocationCause,
 } from '../../../protocol/server/key-holders.ts'
 import { type HolderRecord, type Intent, RoomKeyRecords } from './room-key-records.ts'
-import type { RoomEpoch, RoomRoster } from './room-log.ts'
+import type { RoomEpoch, RoomAcl } from './room-log.ts'
 
-/** Each rotation holds a roster in memory, and a socket. */
+/** Each rotation holds a ACL in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
 /**
  * Maximum number of rotations in one request or alarm. Each takes a few calls to other Durable
@@ -43,7 +43,7 @@ const ROTATIONS_PER_JOB = 100
 export const ROTATION_RETRY_MS = 30_000
 
 /**
- * If a client reports that the edge has denied its key, we read the roster again, but at most this
+ * If a client reports that the edge has denied its key, we read the ACL again, but at most this
  * often.
  */
 const REREAD_INTERVAL_MS = 10_000
@@ -72,7 +72,7 @@ export interface RoomKeyPorts {
   nowMs(): number
   /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
   wakeAt(atMs: number): void
-  withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
+  withAcl<Result>(room: string, work: (acl: RoomAcl) => Promise<Result>): Promise<Result>
   readonly pay: BackendHost['pay']
   /** Resolves to the secret from which the users with this role derive their keys. */
   deriveSeed(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
@@ -141,7 +141,7 @@ export class RoomKeys {
 
   /**
    * Deletes a room's document with `remove`. We first clear the roles in our record of the room.
-   * Later grants then have to read the document's roster of members, and so learn of the deletion.
+   * Later grants then have to read the document's ACL, and so learn of the deletion.
    */
   stopGrantsAndDelete(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
@@ -211,7 +211,7 @@ export class RoomKeys {
     }
 
     // If the client reports that the edge has denied the very key that we have on record, either
-    // the edge or we have lost data. The roster then shows what is current.
+    // the edge or we have lost data. The ACL then shows what is current.
     const isDenied = denied?.generation === recorded.generation && denied.role === role
     const mayReread = this.#ports.nowMs() >= recorded.readAtMs + REREAD_INTERVAL_MS
     return isDenied && mayReread ? this.#syncAndRotate(room, role) : recorded
@@ -373,11 +373,11 @@ export class RoomKeys {
   }
 
   /**
-   * Reads the roster, and rotates the keys if necessary. With `role`, it also makes sure that the
+   * Reads the ACL, and rotates the keys if necessary. With `role`, it also makes sure that the
    * users with that role have a key. Call this within `#runExclusively`.
    */
   #syncAndRotate(room: string, role?: GroupRole): Promise<RoomEpoch> {
-    return this.#ports.withRoster(room, async (roster) => {
+    return this.#ports.withAcl(room, async (acl) => {
       const recorded = this.#records.room(room)
 
       if (recorded === undefined) {
@@ -385,25 +385,25 @@ export class RoomKeys {
       }
 
       // If we have no record of the current epoch, we cannot know who has its keys.
-      const isEpochUnknown = recorded?.generation !== roster.epoch.generation
+      const isEpochUnknown = recorded?.generation !== acl.epoch.generation
       const mustRotate = isEpochUnknown || this.#isDue(room)
       if (mustRotate) {
-        await roster.rotate()
+        await acl.rotate()
       }
 
       if (role !== undefined) {
-        await roster.addGroup(role)
+        await acl.addGroup(role)
       }
 
-      // `roster.epoch` now reflects the changes above.
-      const record = { ...roster.epoch, readAtMs: this.#ports.nowMs() }
+      // `acl.epoch` now reflects the changes above.
+      const record = { ...acl.epoch, readAtMs: this.#ports.nowMs() }
       if (mustRotate) {
         this.#records.saveRotatedRoom(room, record) // This also deletes the intent.
       } else {
         this.#records.saveRoom(room, record)
       }
 
-      return roster.epoch
+      return acl.epoch
     })
   }
 

@@ -73,7 +73,7 @@ export interface RoomEpoch {
   readonly roles: readonly GroupRole[]
 }
 
-export type RoomRoster = Pick<RoomLog, 'epoch' | 'addGroup' | 'rotate'>
+export type RoomAcl = Pick<RoomLog, 'epoch' | 'addGroup' | 'rotate'>
 
 /**
  * What a log is opened for. Except for `content`, the content is neither decrypted nor kept, so no
