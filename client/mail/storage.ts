@@ -16,15 +16,15 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
+import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
 import {
   ackKeyCodec,
   messageIdCodec,
   PART,
+  STATUS_RANGES,
   sequenceIdCodec,
   sizedOptional,
-  STATUS_RANGES,
 } from '../../protocol/mail/envelope-content.ts'
-import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import type { OutboxMessage } from '../../protocol/mail/outbox/types.ts'

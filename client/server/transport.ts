@@ -15,8 +15,8 @@ import {
   foreignAnswerError,
   parseEdgeError,
   parseJsonBody,
-  responseError,
   type RouteErrors,
+  responseError,
 } from '../../protocol/core/edge/error-response.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {

@@ -464,10 +464,7 @@ export class Users {
 /** The name under which this device's secret is stored, and of the lock for creating it. */
 const DEVICE_SECRET_KEY = 'device'
 
-async function getOrCreateDeviceSecret({
-  storage,
-  suite,
-}: FeatureHost): Promise<Uint8Array> {
+async function getOrCreateDeviceSecret({ storage, suite }: FeatureHost): Promise<Uint8Array> {
   const known = await storage.get(DEVICE_SECRET_KEY)
   if (known !== undefined) {
     return known

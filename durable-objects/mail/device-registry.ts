@@ -10,13 +10,13 @@ import { MAIL_UNREADABLE_IDS_MAX } from '../../protocol/mail/limits.ts'
 import {
   type DeviceRemoval,
   type DeviceRequest,
+  type DeviceSummary,
   type DeviceTable,
   EMPTY_DEVICE_TABLE,
-  enrolDevice,
   type Enrolment,
+  enrolDevice,
   markMailboxCleared,
   removeDevice,
-  type DeviceSummary,
   unremovedDevices,
 } from '../../protocol/mail/mailbox/devices.ts'
 

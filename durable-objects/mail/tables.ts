@@ -9,7 +9,7 @@ import type {
   OwnerStore,
   PrekeyDraw,
 } from '../../protocol/mail/mailbox/owner-store.ts'
-import { type Database, placeholders, PreparedTables, upsert } from '../core/tables.ts'
+import { type Database, PreparedTables, placeholders, upsert } from '../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { envelopes, owners, publications } from './schema.ts'
 

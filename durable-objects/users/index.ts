@@ -117,9 +117,10 @@ class DirectoryShard implements DirectoryService {
       return outcome
     }
 
-    // An identity may be derived from a versioned secret, in which case this login has reserved a new
-    // version for the replacement. That version must become current together with the new identity.
-    // `replaces` is 'any' for a new replacement, and a list when repeating one from another edge.
+    // An identity may be derived from a versioned secret, in which case this login has reserved a
+    // new version for the replacement. That version must become current together with the new
+    // identity. `replaces` is 'any' for a new replacement, and a list when repeating one from
+    // another edge.
     const isNewReplacement = request.replaces === 'any'
     if (isNewReplacement) {
       this.#changeLogins(userId, (logins) => finishReplacement(logins, loggedInAtMs))

@@ -1,7 +1,7 @@
 // The calls that Workers make to the shards of the user directory, and which shard stores what.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
-import { serviceClient, type ServiceEnv } from '../core/edge/service-object.ts'
+import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import type { Applicant, EnrolRefusal, EnrolRequest, Revocations, UserEntry } from './directory.ts'
 import type { LoginService } from './logins.ts'

@@ -1,13 +1,13 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
+import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
+import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   ACKNOWLEDGEMENT,
   OWN_COPY,
   tryDecodeContent,
 } from '../../protocol/mail/envelope-content.ts'
-import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
-import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'

@@ -88,12 +88,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: ['test/core/crypto/{hpke,erasure}.test.ts'],
   },
   mail: {
-    mutate: within(
-      'protocol/mail/crypto',
-      'ratchet.ts',
-      'decryption.ts',
-      'session-start.ts',
-    ),
+    mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'session-start.ts'),
     tests: [
       'test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts',
     ],

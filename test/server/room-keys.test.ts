@@ -1,7 +1,7 @@
 // The backend's records of who has which key of a room's document, with the ACLs faked.
 
 import { expect, it, vi } from 'vitest'
-import { RoomKeys, ROTATION_RETRY_MS } from '../../client/server/member/room-keys.ts'
+import { ROTATION_RETRY_MS, RoomKeys } from '../../client/server/member/room-keys.ts'
 import type { RoomAcl } from '../../client/server/member/room-log.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'

@@ -1,12 +1,12 @@
-// Adds devices to an identity's device table, replaces them and removes them. The users feature offers
-// these operations to clients.
+// Adds devices to an identity's device table, replaces them and removes them. The users feature
+// offers these operations to clients.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import {
-  deviceName,
   type DeviceRemoval,
+  deviceName,
   type Enrolment,
   type Replacement,
   replacementsFor,
@@ -45,9 +45,9 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enr
     await getMailboxInSlot(c, owner, slot).deletePrekeysAndPush()
   }
 
-  // A device that has displaced another must not find that one's mail in its mailbox. The device table
-  // lists it as uncleared until we have emptied the mailbox. If that fails, we try again when the
-  // device comes back as `known`.
+  // A device that has displaced another must not find that one's mail in its mailbox. The device
+  // table lists it as uncleared until we have emptied the mailbox. If that fails, we try again when
+  // the device comes back as `known`.
   if (table.unclearedIds?.includes(id)) {
     const { enrolledAtMs } = table.devices[slot] as StoredDevice
     await getMailboxInSlot(c, owner, slot).clearFor(enrolledAtMs)
@@ -75,8 +75,8 @@ async function requestSlot(c: EdgeContext, owner: PeerId, id: string): Promise<E
     issuedAtMs: isLoggedIn ? issuedAtMs(c) : undefined,
   }
 
-  // If the device table is full, the new device may replace one that is offline. Finding those takes a
-  // call to every device's mailbox, so we first try without them.
+  // If the device table is full, the new device may replace one that is offline. Finding those
+  // takes a call to every device's mailbox, so we first try without them.
   const enrolment = await getFirstMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
   const isFull = enrolment.kind === 'refused' && enrolment.reason === 'too-many-devices'
   if (!isFull) {
@@ -105,8 +105,8 @@ interface RegisteredDevice {
 }
 
 /**
- * Returns the mailbox of the device that the request names, and adds that device to the device table if
- * it is new. Call this only for the authenticated owner.
+ * Returns the mailbox of the device that the request names, and adds that device to the device
+ * table if it is new. Call this only for the authenticated owner.
  */
 export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
   const owner = getOwner(c)

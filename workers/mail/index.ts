@@ -2,9 +2,9 @@
 
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
-import { withDeviceCheck } from './mailbox-objects.ts'
 import { devices, eraseMailboxes } from './devices.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
+import { withDeviceCheck } from './mailbox-objects.ts'
 import { mailboxRoutes, pushRoutes } from './mailbox-routes.ts'
 
 export type { MailboxStub } from './mailbox-objects.ts'

@@ -9,15 +9,15 @@ import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   activeDevices,
   type DeviceRemoval,
   type DeviceRequest,
+  type DeviceSummary,
   type DeviceTable,
   type Enrolment,
-  type DeviceSummary,
   type StoredDevice,
 } from '../../protocol/mail/mailbox/devices.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'

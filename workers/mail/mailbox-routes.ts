@@ -6,7 +6,7 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
-import { vapidKey, type VapidSubtle } from '../../protocol/mail/crypto/vapid.ts'
+import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import {
   ANNOUNCEMENTS_HEADER,
   encodeMail,

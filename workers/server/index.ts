@@ -78,7 +78,9 @@ const address = {
 const Address = s.object(address)
 const Search = s.object({ room, userId: optionalUserId, after: cursor })
 const Page = s.object({
-  attachments: s.list(s.object({ ...address, userId: optionalUserId, size: s.count, uploadedAtMs: s.ms })),
+  attachments: s.list(
+    s.object({ ...address, userId: optionalUserId, size: s.count, uploadedAtMs: s.ms }),
+  ),
   next: cursor,
 })
 

@@ -9,9 +9,9 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import {
   deriveKeyPair,
+  type Published as GeneratedPrekeys,
   isReplayListFull,
   type Prekeys,
-  type Published as GeneratedPrekeys,
   replenish,
   rotatePrekeys,
   type SignedPrekey,

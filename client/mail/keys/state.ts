@@ -26,11 +26,6 @@ import {
   newSessionRecord,
 } from '../../../protocol/mail/crypto/session-record.ts'
 import {
-  type DeviceAddress,
-  deviceAddress,
-  splitAddress,
-} from '../context.ts'
-import {
   ACCESS_KEY_BYTES,
   MAIL_LATE_ARRIVAL_MS,
   MAIL_PEERS_MAX,
@@ -38,6 +33,7 @@ import {
 import type { DeviceList } from '../../../protocol/mail/mailbox/devices.ts'
 import { type Storage, wallClockMs } from '../../core/index.ts'
 import { WriteBuffer } from '../../core/internals.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from '../context.ts'
 import {
   ACCESS_KEY,
   type Changes,

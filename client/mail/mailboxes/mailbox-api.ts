@@ -23,7 +23,6 @@ import {
   toEnvelopeId,
   utcDayNumber,
 } from '../../../protocol/mail/crypto/put-proof.ts'
-import { type DeviceAddress, splitAddress } from '../context.ts'
 import {
   MAIL_BATCH_ENVELOPES_MAX,
   MAIL_DEVICES_MAX,
@@ -47,6 +46,7 @@ import {
   refusalError,
 } from '../../core/index.ts'
 import { parseEdgeError, solveChallenge } from '../../core/internals.ts'
+import { type DeviceAddress, splitAddress } from '../context.ts'
 
 /** The largest ordinary response, a device's public keys, is 11 KiB. */
 const RESPONSE_BYTES_MAX = 64 * KIB

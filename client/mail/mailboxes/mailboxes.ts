@@ -48,8 +48,8 @@ import { restoreSubscription } from '../push-subscription.ts'
 import {
   type Answer,
   MailboxApi,
-  mailboxPath,
   type MailboxRequest,
+  mailboxPath,
   readOpaqueToken,
 } from './mailbox-api.ts'
 

@@ -5,12 +5,12 @@
 // the envelopes.
 
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { ACK_PRIORITY, tryDecodeContent } from '../../../protocol/mail/envelope-content.ts'
 import { type Opened, openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import { applyDeviceProof } from '../../../protocol/mail/crypto/session-record.ts'
-import { deviceAddress, type LeaderContext } from '../context.ts'
+import { ACK_PRIORITY, tryDecodeContent } from '../../../protocol/mail/envelope-content.ts'
 import type { Arrival } from '../../../protocol/mail/inbox/types.ts'
 import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
+import { deviceAddress, type LeaderContext } from '../context.ts'
 import { openWithSealingKey } from '../keys/next-login.ts'
 import type { MailOutbox } from '../sending/outbox.ts'
 import type { Changes } from '../storage.ts'

@@ -13,31 +13,26 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import {
-  ACK_PRIORITY,
-  ackKeyCodec,
-  ACKNOWLEDGEMENT,
-  type Acknowledgement,
-  encodeContent,
-  type Part,
-} from '../../../protocol/mail/envelope-content.ts'
 import { sealAcknowledgement } from '../../../protocol/mail/crypto/ack-envelope.ts'
-import {
-  deviceProof,
-  needsEmptyReply,
-  newSessionRecord,
-} from '../../../protocol/mail/crypto/session-record.ts'
 import type { PrekeyProblem } from '../../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { envelopeHash, toEnvelopeId } from '../../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle, seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
+import {
+  deviceProof,
+  needsEmptyReply,
+  newSessionRecord,
+} from '../../../protocol/mail/crypto/session-record.ts'
 import type { Sender } from '../../../protocol/mail/crypto/session-start.ts'
 import {
-  type DeviceAddress,
-  deviceAddress,
-  splitAddress,
-} from '../context.ts'
+  ACK_PRIORITY,
+  ACKNOWLEDGEMENT,
+  type Acknowledgement,
+  ackKeyCodec,
+  encodeContent,
+  type Part,
+} from '../../../protocol/mail/envelope-content.ts'
 import type { InboxSequence } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_IDS_MAX } from '../../../protocol/mail/limits.ts'
 import {
@@ -47,6 +42,7 @@ import {
   type PutOutcome,
 } from '../../../protocol/mail/outbox/types.ts'
 import type { FeatureHost } from '../../core/index.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from '../context.ts'
 import { fetchSealingBundle } from '../keys/next-login.ts'
 import type { MailState } from '../keys/state.ts'
 import type { PutAnswer, PutOptions, PutRefusal, SealedEnvelope } from '../mailboxes/mailbox-api.ts'

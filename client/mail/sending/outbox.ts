@@ -9,15 +9,15 @@ import * as t from '../../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { openAcknowledgement } from '../../../protocol/mail/crypto/ack-envelope.ts'
 import {
   ACK_PRIORITY,
-  ackKeyCodec,
   ACKNOWLEDGEMENT,
+  ackKeyCodec,
   type MessageHeader,
   OWN_COPY,
   type Part,
 } from '../../../protocol/mail/envelope-content.ts'
-import { openAcknowledgement } from '../../../protocol/mail/crypto/ack-envelope.ts'
 import { MAIL_PART_BYTES_MAX } from '../../../protocol/mail/limits.ts'
 import { OutboxMachine, type StoredOutbox } from '../../../protocol/mail/outbox/machine.ts'
 import {

@@ -24,7 +24,7 @@ import {
 } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
 import { IdlePool } from './idle-pool.ts'
-import { type JobContext, JOBS } from './jobs.ts'
+import { JOBS, type JobContext } from './jobs.ts'
 import { BackendSession, eraseReplacedIdentity } from './session.ts'
 
 const LATER_PREFIX = 'later/'
@@ -202,7 +202,9 @@ export class BackendClient implements JobRunner {
   }
 
   #readLaterJobs(): LaterJob[] {
-    return this.#host.store.read(LATER_PREFIX, LATER_PREFIX_END).map(({ bytes }) => decodeLaterJob(bytes))
+    return this.#host.store
+      .read(LATER_PREFIX, LATER_PREFIX_END)
+      .map(({ bytes }) => decodeLaterJob(bytes))
   }
 
   #saveLaterJob(later: LaterJob): Uint8Array {

@@ -30,7 +30,7 @@ import {
   type RevocationCause,
 } from '../../../protocol/server/key-holders.ts'
 import { type HolderRecord, type Intent, RoomKeyRecords } from './room-key-records.ts'
-import type { RoomEpoch, RoomAcl } from './room-log.ts'
+import type { RoomAcl, RoomEpoch } from './room-log.ts'
 
 /** Each rotation holds a ACL in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4

@@ -12,7 +12,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { DROP, type Dropped, dropped, type DropReason, isDropReason } from './drops.ts'
+import { DROP, type Dropped, type DropReason, dropped, isDropReason } from './drops.ts'
 import {
   ADDRESS,
   ADDRESS_OFFSET,
@@ -20,16 +20,16 @@ import {
   deriveAddressKey,
   deriveIntroductionKey,
   deriveSaltedKey,
-  hasKemCiphertext,
   HEADER,
+  hasKemCiphertext,
   headerOffset,
   INTRODUCTION,
   INTRODUCTION_OFFSET,
   introductionPsk,
   openBody,
   openPart,
-  type Preamble,
   PREAMBLE_BYTES,
+  type Preamble,
   readPreamble,
 } from './envelope.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
@@ -47,8 +47,6 @@ import {
   type SignedPrekey,
 } from './prekeys.ts'
 import { closeChain, computeTag, deriveTurnKeys, receivingKey } from './ratchet.ts'
-import { newSessionRecord, withSession } from './session-record.ts'
-import { type AcceptedSession, acceptSession } from './session-start.ts'
 import {
   clampCreationTime,
   type HeaderKeys,
@@ -56,6 +54,8 @@ import {
   type Session,
   type SessionRecord,
 } from './session.ts'
+import { newSessionRecord, withSession } from './session-record.ts'
+import { type AcceptedSession, acceptSession } from './session-start.ts'
 
 export interface Recipient {
   /** The 32 bytes of our PeerId. */

@@ -5,7 +5,7 @@
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { type Hash, type Signatures, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { type Hash, SIZES, type Signatures, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_PREKEYS_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 import { type Dropped, dropped, type PrekeyProblem } from './drops.ts'

@@ -16,9 +16,9 @@ import {
   deriveIntroductionKey,
   deriveSaltedKey,
   type EnvelopeSize,
-  hasKemCiphertext,
   HEADER,
   HEADER_BYTES,
+  hasKemCiphertext,
   LOOKUP_TAG_BYTES,
   type MessageKind,
   SALT_BYTES,
@@ -30,9 +30,9 @@ import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
 import { computeTag, nextSendingKey, type SendingStep } from './ratchet.ts'
+import type { PendingIntroduction, Session, SessionRecord } from './session.ts'
 import { sessionToSendOn, withSession } from './session-record.ts'
 import { encapsulateTo, initiateSession, type Sender } from './session-start.ts'
-import type { PendingIntroduction, Session, SessionRecord } from './session.ts'
 
 /** Returns true if the next `seal` starts a session. */
 export function needsBundle(sessionRecord: SessionRecord, nowMs: number): boolean {

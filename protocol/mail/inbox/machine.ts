@@ -43,8 +43,8 @@ import {
   messageKey,
   partKey,
   partKeyAt,
-  sequenceKey,
   type StoredInbox,
+  sequenceKey,
 } from './types.ts'
 
 /**

@@ -3,8 +3,8 @@
 //
 // A device can lose its slot in two ways. It is replaced when a new device needs the slot, and may
 // enrol again like any new device. Or it is removed by the user, and is refused until the user logs
-// in there again. The code that stores the device table (durable-objects/mail/device-registry.ts) does
-// that refusing.
+// in there again. The code that stores the device table (durable-objects/mail/device-registry.ts)
+// does that refusing.
 //
 // Invariants
 // 1. A device that is online is never replaced.
@@ -129,7 +129,9 @@ export interface DeviceRemoval {
   readonly removedBy: 'itself' | 'user-on-other-device' | 'peer-without-login'
 }
 
-/** `device-removed` comes from the code that stores the device table, and the other two from here. */
+/**
+ * `device-removed` comes from the code that stores the device table, and the other two from here.
+ */
 export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
 
 interface Enrolled {
@@ -147,11 +149,7 @@ export type Enrolment =
   | (Enrolled & { readonly kind: 'replaced'; readonly replacement: Replacement })
 
 /** Finds a slot for a device. Do not call this for one that is still barred by its removal. */
-export function enrolDevice(
-  table: DeviceTable,
-  request: DeviceRequest,
-  nowMs: number,
-): Enrolment {
+export function enrolDevice(table: DeviceTable, request: DeviceRequest, nowMs: number): Enrolment {
   const { devices, replacements } = table
   const { id, name, loggedInAtMs, issuedAtMs } = request
 

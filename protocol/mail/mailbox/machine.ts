@@ -199,7 +199,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     // Accepted envelopes have no stored counter. Each one is either still here or has been deleted.
     for (const priority of PRIORITIES) {
       const depth = this.#index.count(priority)
-      const deleted = (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
+      const deleted =
+        (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
       addMetric(gauges, `depth ${priority}`, depth)
       addMetric(gauges, `accepted ${priority}`, depth + deleted)
     }
@@ -209,7 +210,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       addMetric(gauges, `accepted ${priority}`)
     }
 
-    const oldestOfEach = PRIORITIES.flatMap((priority) => this.#index.first(priority, 0)?.storedAtMs ?? [])
+    const oldestOfEach = PRIORITIES.flatMap(
+      (priority) => this.#index.first(priority, 0)?.storedAtMs ?? [],
+    )
     if (oldestOfEach.length > 0) {
       addMetric(gauges, `oldestHour ${Math.floor(Math.min(...oldestOfEach) / HOUR_MS)}`)
     }

@@ -8,8 +8,8 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import {
   buildTree,
-  hashLeaf,
   HEAD_BYTES,
+  hashLeaf,
   ONE_TIME_BYTES,
   PUBLICATION_BYTES_MAX,
   readBundle,

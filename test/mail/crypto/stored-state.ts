@@ -1,8 +1,8 @@
 // Converts prekeys and session records to and from the bytes that a host stores.
 
 import * as t from '../../../protocol/core/base/codec.ts'
-import { SESSION_RECORD, type SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 import { PREKEYS, type Prekeys } from '../../../protocol/mail/crypto/prekeys.ts'
+import { SESSION_RECORD, type SessionRecord } from '../../../protocol/mail/crypto/session.ts'
 
 export const packPrekeys = (prekeys: Prekeys): Uint8Array => t.encode(PREKEYS, prekeys)
 export const unpackPrekeys = (bytes: Uint8Array) => t.tryDecode(PREKEYS, bytes)

@@ -5,12 +5,12 @@ import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { MAIL_PREKEY_MS } from '../../../protocol/mail/limits.ts'
 import {
   activeDevices,
-  deviceName,
   type DeviceRequest,
+  deviceName,
   EMPTY_DEVICE_TABLE,
   enrolDevice,
-  removeDevice,
   REPLACEMENTS_MAX,
+  removeDevice,
   replacementsFor,
   unremovedDevices,
 } from '../../../protocol/mail/mailbox/devices.ts'

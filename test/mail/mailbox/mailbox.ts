@@ -4,8 +4,8 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
-import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/put-limits.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
+import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/put-limits.ts'
 import type {
   EnvelopeEntry,
   EnvelopeStore,

@@ -5,7 +5,7 @@
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
-import { encodeMail, type EnvelopeFrame, mailSubprotocols } from '../../../protocol/mail/frames.ts'
+import { type EnvelopeFrame, encodeMail, mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import { passFor } from '../../support/passes.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { incarnationOf, type Ledger, type Reading, type Tracked } from './ledger.ts'
