@@ -3,8 +3,8 @@
 // handed out while a rotation is due, or before its user has been recorded as a holder.
 //
 // The backend can be stopped at any time. So each rotation is first stored as an intent, which is
-// deleted only once the edge has the document's new ACL. `#syncAndRotate` reads that
-// list, and carries out any rotation that is due. The alarm finishes the rotations that were
+// deleted only once the edge has the document's new ACL. `#syncAndRotate` reads it,
+// and carries out any rotation that is due. The alarm finishes the rotations that were
 // postponed or interrupted.
 //
 // If our storage has been restored from a backup, a key may have holders that we do not know of.
