@@ -110,9 +110,9 @@ const INTEGRATION = [
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
   'project/cli/serve-bodies.build',
-  'server/{hostile-callers,login,login-*,secrets}.client',
+  'server/logins/*.client',
   'server/room-{attachments,log,successor}.client',
-  'server/{erase-user,webhook}.client',
+  'server/{hostile-callers,webhook}.client',
   'project/docs/example-logins.client',
   'users/*.client',
 
@@ -138,7 +138,7 @@ const INTEGRATION = [
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',
-  'server/login.browser',
+  'server/logins/login.browser',
 ]
 
 const WITH_CHROMIUM = [

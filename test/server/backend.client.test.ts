@@ -19,7 +19,7 @@ import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
-import { Browser } from './login-app.ts'
+import { Browser } from './logins/login-app.ts'
 
 const vars = { ...CLOSED, ADMIN_TOKEN, IDENTITY_SECRET }
 let edge: LocalEdge

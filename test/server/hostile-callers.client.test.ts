@@ -8,7 +8,7 @@ import { codeOf } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser } from '../support/users.ts'
-import { Browser, SECRETS } from './login-app.ts'
+import { Browser, SECRETS } from './logins/login-app.ts'
 
 let edge: TestEdge
 

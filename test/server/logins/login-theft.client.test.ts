@@ -2,25 +2,25 @@
 // has a device with its cookie, and can call the handler without a client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { moveDocuments } from '../../client/document-mover.ts'
-import { openPrivateDocument, undeleteDocument } from '../../client/documents/index.ts'
-import type { ReadyWaypost } from '../../client/index.ts'
-import { createToken } from '../../client/server/index.ts'
-import { runReplacement } from '../../client/users/api.ts'
+import { moveDocuments } from '../../../client/document-mover.ts'
+import { openPrivateDocument, undeleteDocument } from '../../../client/documents/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
+import { createToken } from '../../../client/server/index.ts'
+import { runReplacement } from '../../../client/users/api.ts'
 
-import { getUsers } from '../../client/users/index.ts'
+import { getUsers } from '../../../client/users/index.ts'
 import {
   listDevices,
   removeDevice,
   replaceIdentity,
   signOutEverywhere,
-} from '../../client/users.ts'
-import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import { codeOf, openClient } from '../support/clients.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { reportOf } from '../support/report.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeErrorOf, newUser } from '../support/users.ts'
+} from '../../../client/users.ts'
+import { HOUR_MS } from '../../../protocol/core/base/units.ts'
+import { codeOf, openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { reportOf } from '../../support/report.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { closeErrorOf, newUser } from '../../support/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

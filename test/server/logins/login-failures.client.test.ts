@@ -1,11 +1,11 @@
 // Tests what the page and the application's log show if the login handler cannot use the edge.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { createBackend } from '../../client/server/index.ts'
-import { newRoom } from '../support/clients.ts'
-import { freePort, LocalEdge } from '../support/local-edge.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { newUser } from '../support/users.ts'
+import { createBackend } from '../../../client/server/index.ts'
+import { newRoom } from '../../support/clients.ts'
+import { freePort, LocalEdge } from '../../support/local-edge.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { newUser } from '../../support/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

@@ -3,11 +3,11 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../support/browser.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { reactPageScript } from '../support/page-script.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { newUser } from '../support/users.ts'
+import { TestBrowser } from '../../support/browser.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { reactPageScript } from '../../support/page-script.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { newUser } from '../../support/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge
@@ -18,7 +18,7 @@ beforeAll(async () => {
   ;[edge, chromium, script] = await Promise.all([
     LocalEdge.start({ vars: { TOKEN_SECRET } }),
     TestBrowser.launch(),
-    reactPageScript('test/server/login-page.ts'),
+    reactPageScript('test/server/logins/login-page.ts'),
   ])
 }, 90_000)
 afterEach(() => chromium?.closePages())

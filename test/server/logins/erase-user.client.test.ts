@@ -1,20 +1,20 @@
 // Tests `backend.eraseUser()`. The route's access rule is in route-access.edge.test.ts.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { listDocuments, openPrivateDocument } from '../../client/documents/index.ts'
-import type { ReadyWaypost } from '../../client/index.ts'
-import { createBackend, createToken } from '../../client/server/index.ts'
-import { listDevices, replaceIdentity } from '../../client/users.ts'
-import { codeOf, openClient } from '../support/clients.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { reportOf } from '../support/report.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeErrorOf, deviceDirectory, newUser, openUser, secretOf } from '../support/users.ts'
+import { listDocuments, openPrivateDocument } from '../../../client/documents/index.ts'
+import type { ReadyWaypost } from '../../../client/index.ts'
+import { createBackend, createToken } from '../../../client/server/index.ts'
+import { listDevices, replaceIdentity } from '../../../client/users.ts'
+import { codeOf, openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { reportOf } from '../../support/report.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { closeErrorOf, deviceDirectory, newUser, openUser, secretOf } from '../../support/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { TOKEN_SECRET }, entry: 'test/server/erase-user.edge.ts' })
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET }, entry: 'test/server/logins/erase-user.edge.ts' })
 }, 90_000)
 afterAll(() => edge.stop())
 

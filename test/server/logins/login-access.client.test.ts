@@ -2,15 +2,15 @@
 // keeps a socket so that `backend.revoke()` can reach it.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../client/core/client.ts'
-import { openDocument } from '../../client/documents/index.ts'
-import type { LoggedInWaypost, ReadyWaypost } from '../../client/index.ts'
-import type { LoginAccess } from '../../client/server/index.ts'
-import type { Topology } from '../../protocol/monitoring/topology.ts'
-import { codeOf } from '../support/clients.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeErrorOf, newUser } from '../support/users.ts'
+import { getClient } from '../../../client/core/client.ts'
+import { openDocument } from '../../../client/documents/index.ts'
+import type { LoggedInWaypost, ReadyWaypost } from '../../../client/index.ts'
+import type { LoginAccess } from '../../../client/server/index.ts'
+import type { Topology } from '../../../protocol/monitoring/topology.ts'
+import { codeOf } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { closeErrorOf, newUser } from '../../support/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

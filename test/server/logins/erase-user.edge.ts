@@ -1,12 +1,12 @@
 // The edge, with two routes for erase-user.client.test.ts. /mailbox-rows counts what an identity's
 // mailboxes store, and /fail-once makes the next erasure of its first mailbox fail.
 
-import { RelayMailbox as ProductMailbox } from '../../durable-objects/mail/index.ts'
-import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
-import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
-import edge from '../../workers/index.ts'
+import { RelayMailbox as ProductMailbox } from '../../../durable-objects/mail/index.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { MAIL_DEVICES_MAX } from '../../../protocol/mail/limits.ts'
+import { mailboxObjectName } from '../../../protocol/mail/mailbox/object-name.ts'
+import edge from '../../../workers/index.ts'
 
 export class RelayMailbox extends ProductMailbox {
   #shouldFail = false

@@ -1,15 +1,15 @@
 // An application with logins, whose only route for Waypost is the login handler.
 
 import { onTestFinished } from 'vitest'
-import type { ReadyWaypost, Waypost } from '../../client/index.ts'
-import { type Backend, createBackend, type LoginAccess } from '../../client/server/index.ts'
-import type { LoginGrant, LoginRequest } from '../../protocol/core/access/login.ts'
-import { sleep } from '../../protocol/core/base/promises.ts'
-import { openClient } from '../support/clients.ts'
-import { createTestClient } from '../support/connect.ts'
-import type { NodeOptions } from '../support/relay-client.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { deviceDirectory } from '../support/users.ts'
+import type { ReadyWaypost, Waypost } from '../../../client/index.ts'
+import { type Backend, createBackend, type LoginAccess } from '../../../client/server/index.ts'
+import type { LoginGrant, LoginRequest } from '../../../protocol/core/access/login.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
+import { openClient } from '../../support/clients.ts'
+import { createTestClient } from '../../support/connect.ts'
+import type { NodeOptions } from '../../support/relay-client.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { deviceDirectory } from '../../support/users.ts'
 
 export const SECRETS = {
   TOKEN_SECRET,

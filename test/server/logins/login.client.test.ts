@@ -2,24 +2,24 @@
 // devices, and login.browser.test.ts covers pages.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getClient } from '../../client/core/client.ts'
-import type { Storage } from '../../client/core/identity/storage.ts'
-import { openPrivateDocument } from '../../client/documents/index.ts'
-import type { LoggedInWaypost } from '../../client/index.ts'
-import { getUsers } from '../../client/users/index.ts'
+import { getClient } from '../../../client/core/client.ts'
+import type { Storage } from '../../../client/core/identity/storage.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
+import type { LoggedInWaypost } from '../../../client/index.ts'
+import { getUsers } from '../../../client/users/index.ts'
 import {
   listDevices,
   removeDevice,
   replaceIdentity,
   signOutEverywhere,
-} from '../../client/users.ts'
-import { codeOf } from '../support/clients.ts'
-import { connect } from '../support/connect.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { connect as connectNode } from '../support/node-client.ts'
-import { reportOf } from '../support/report.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeErrorOf, newUser } from '../support/users.ts'
+} from '../../../client/users.ts'
+import { codeOf } from '../../support/clients.ts'
+import { connect } from '../../support/connect.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { connect as connectNode } from '../../support/node-client.ts'
+import { reportOf } from '../../support/report.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { closeErrorOf, newUser } from '../../support/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

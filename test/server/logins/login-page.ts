@@ -9,8 +9,8 @@ import {
   useWaypost,
   WaypostProvider,
   type WaypostProviderProps,
-} from '../../client/react.ts'
-import { replaceIdentity } from '../../client/users.ts'
+} from '../../../client/react.ts'
+import { replaceIdentity } from '../../../client/users.ts'
 
 /** Everything that the page has shown, so that a test can see a login page that only flashes. */
 export const shown: string[] = []

@@ -1,9 +1,9 @@
 // Tests when `backend.signOutEverywhere()` calls the edge. login.client.test.ts covers its effects.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { loginCalls } from '../../client/server/logins.ts'
-import { Transport } from '../../client/server/transport.ts'
-import { SECOND_MS } from '../../protocol/core/base/units.ts'
+import { loginCalls } from '../../../client/server/logins.ts'
+import { Transport } from '../../../client/server/transport.ts'
+import { SECOND_MS } from '../../../protocol/core/base/units.ts'
 
 const THIS_SECOND_MS = Date.UTC(2027, 0, 1)
 const NEXT_SECOND_MS = THIS_SECOND_MS + SECOND_MS
