@@ -22,7 +22,7 @@ const EXPENSIVE = [
   'attachments/transfers.sim',
   'compat/y-websocket/memory',
   'compute/averaging.sim',
-  'connections/{limits.sim,overlay/topology}',
+  'connections/{limits.sim,topology}',
   'contract/{documents/durability,documents/readiness,mail/devices,mail/outcomes}.sim',
   'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
   'core/load-balancing/strategies.sim',
@@ -68,8 +68,8 @@ const STANDARD = [
   // Stored data must not be lost, repeated or forged.
   'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
   'documents/recovery.client',
-  'dht/edge/{http,shard-store}.edge',
-  'dht/content/{block-server,block-store}.client',
+  'dht/{http,shard-store}.edge',
+  'dht/{block-server,block-store}.client',
 
   // The remaining features.
   'admin/{blacklist/blacklist,drain/drain,protection/protection,recovery/storage}.edge',
@@ -100,7 +100,7 @@ const INTEGRATION = [
   'project/features/object-calls.client',
 
   // The way from a clone or the package to a running app.
-  'project/cli/{doctor.client,start/start.faults,wrangler-deploy.client,wrangler-dev.client}',
+  'project/cli/{doctor.client,start.faults,wrangler-deploy.client,wrangler-dev.client}',
   'project/package/{imports,package}.build',
   'project/releases/*.client',
 
@@ -109,10 +109,10 @@ const INTEGRATION = [
   'core/{access,admission}/*.client',
   'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
-  'project/cli/serve/serve-bodies.build',
-  'server/{hostile-callers,login,login-*,secrets}.client',
+  'project/cli/serve-bodies.build',
+  'server/logins/*.client',
   'server/room-{attachments,log,successor}.client',
-  'server/{erase-user,webhook}.client',
+  'server/{hostile-callers,webhook}.client',
   'project/docs/example-logins.client',
   'users/*.client',
 
@@ -121,7 +121,7 @@ const INTEGRATION = [
   'attachments/attachments.client',
   'core/api/{compression,invalid-arguments,partysocket,passwords,room-cryptography}.client',
   'core/identity/{identity-secret,storage,tab-lock}.client',
-  'dht/{balancer,content/content}.client',
+  'dht/{balancer,content}.client',
   'dht/mesh/departure.client',
   'documents/{attachment-attacks,log-and-storage}.client',
   'mail/delivery/{ageing,guarantees,mailbox-requests}.client',
@@ -138,7 +138,7 @@ const INTEGRATION = [
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',
-  'server/login.browser',
+  'server/logins/login.browser',
 ]
 
 const WITH_CHROMIUM = [

@@ -16,12 +16,13 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
-import { STATUS_RANGES, sequenceIdCodec } from '../../protocol/mail/acknowledgement.ts'
 import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
 import {
   ackKeyCodec,
   messageIdCodec,
   PART,
+  STATUS_RANGES,
+  sequenceIdCodec,
   sizedOptional,
 } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'

@@ -9,8 +9,9 @@ import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 export const MAIL_RETRY_BASE_MS = 1_000
 export const MAIL_RETRY_MAX_MS = 5 * MINUTE_MS
 /**
- * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes.
- * Sending a larger one fails with `too-large`, so use a stream for such data.
+ * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes,
+ * even as a copy for `copyToSelf`, which also names the recipient. Sending a larger one fails with
+ * `too-large`, so use a stream for such data.
  */
 export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
 /** A part of this size fits in the largest envelope, even with an introduction. */
@@ -144,7 +145,7 @@ export const MAIL_RECEIVING_CHAINS_MAX = 6
 
 /**
  * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At
- * the limit, a new device replaces one that is offline (mailbox/device-roster.ts).
+ * the limit, a new device replaces one that is offline (mailbox/devices.ts).
  */
 export const MAIL_DEVICES_MAX = 4
 /** While mail to a peer is unconfirmed, its list of devices is refreshed at most this often. */

@@ -1,10 +1,13 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { OWN_COPY, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
+import {
+  ACKNOWLEDGEMENT,
+  OWN_COPY,
+  tryDecodeContent,
+} from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail } from '../../protocol/mail/frames.ts'
 import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
@@ -23,8 +26,8 @@ export const decoders: Decoders = {
   'protocol/mail/envelope-content.ts': {
     tryDecodeContent,
     ownCopy: ofCodec(OWN_COPY),
+    acknowledgement: ofCodec(ACKNOWLEDGEMENT),
   },
-  'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
   'protocol/mail/probe.ts': { tryDecodeProbe },
   'protocol/mail/frames.ts': { tryDecodeMail },
   'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },

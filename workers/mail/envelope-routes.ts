@@ -8,21 +8,24 @@ import {
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
-import { getPayer } from '../core/budget.ts'
-import type { EdgeContext, Routes } from '../core/feature.ts'
-import { addressTag } from '../core/client-address.ts'
-import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { proofOfWorkAudience } from '../core/bootstrap/passes.ts'
-import * as s from '../core/schema.ts'
-import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
+import { getPayer } from '../core/budget.ts'
+import { addressTag } from '../core/client-address.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import {
   findDeviceMailbox,
   getFirstMailbox,
   getOwner,
+  isFromBackend,
+  mailboxQuery,
   type MailboxStub,
+  OWNER,
   refuseUnknownDevice,
+  SENDER,
   tagListing,
 } from './mailbox-objects.ts'
+import * as s from '../core/schema.ts'
 
 const StoredEnvelope = s.object(
   {

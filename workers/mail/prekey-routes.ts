@@ -16,24 +16,27 @@ import {
   isValidPrekeyProof,
   mailResource,
   type ProofContext,
+  senderSource,
 } from '../../protocol/mail/crypto/put-proof.ts'
-import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
-import { admissionContext } from '../core/edge-keys.ts'
-import { getPayer, paidWrite } from '../core/budget.ts'
-import type { EdgeContext, Routes } from '../core/feature.ts'
-import { addressTag, addressToLimit } from '../core/client-address.ts'
-import { extraBitsForCaller } from '../core/rate-limit/rate-limit.ts'
-import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import { proofOfWorkAudience } from '../core/bootstrap/passes.ts'
-import * as s from '../core/schema.ts'
-import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
+import { getPayer, paidWrite } from '../core/budget.ts'
+import { addressTag, addressToLimit } from '../core/client-address.ts'
+import { admissionContext } from '../core/edge-keys.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import { extraBitsForCaller } from '../core/rate-limit/rate-limit.ts'
+import { refuse, refuseWith, type RequestRefusal } from '../core/refusal.ts'
 import {
   findDeviceMailbox,
   getOwner,
+  isFromBackend,
+  mailboxQuery,
   type MailboxStub,
+  OWNER,
   refuseUnknownDevice,
+  SENDER,
 } from './mailbox-objects.ts'
+import * as s from '../core/schema.ts'
 
 const DrawnPrekeys = s.object(
   {

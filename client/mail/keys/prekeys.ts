@@ -10,11 +10,12 @@ import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import {
   deriveKeyPair,
   type Published as GeneratedPrekeys,
+  isReplayListFull,
+  type Prekeys,
   replenish,
   rotatePrekeys,
+  type SignedPrekey,
 } from '../../../protocol/mail/crypto/prekeys.ts'
-import { isReplayListFull } from '../../../protocol/mail/crypto/replay-list.ts'
-import type { Prekeys, SignedPrekey } from '../../../protocol/mail/crypto/stored-prekeys.ts'
 import {
   MAIL_CLOCK_SKEW_MS,
   MAIL_ONE_TIME_PREKEYS_MAX,

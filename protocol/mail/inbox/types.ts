@@ -2,8 +2,7 @@
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import type { Acknowledgement, StatusRange } from '../acknowledgement.ts'
-import type { Part } from '../envelope-content.ts'
+import type { Acknowledgement, Part, StatusRange } from '../envelope-content.ts'
 
 export interface InboxSequence {
   /** The sender's identity. */
@@ -121,7 +120,7 @@ export interface StoredInbox {
 // disturb the records of another.
 
 /** Identifies a message by its number in one of its sender's sequences of messages. */
-export interface MessagePosition {
+interface MessagePosition {
   readonly sequenceId: string
   readonly number: number
 }
