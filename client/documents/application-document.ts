@@ -161,6 +161,9 @@ export class ApplicationDocument {
   /** Why the latest attempt to start the client or the replica has failed. */
   #failure: WaypostError | undefined
 
+  /** Resolved while the edge is needed for the document's key, and cannot be reached. */
+  #keyMissing = Promise.withResolvers<void>()
+
   #loss: WaypostError | undefined
   #isRoomOffline = false
   #reported: readonly unknown[]
@@ -303,7 +306,7 @@ export class ApplicationDocument {
   // ---- starting ---------------------------------------------------------------------------------
 
   async #start(predecessor: Promise<unknown> | undefined): Promise<() => Promise<Engine>> {
-    const { target, local, resource } = this
+    const { local, resource } = this
     const { signal } = this.#givingUp
     const waypost = this.#waypost
 
@@ -327,17 +330,7 @@ export class ApplicationDocument {
       })
     }
 
-    const find = async () => {
-      const [engineCode, memberCode] = await Promise.all([
-        loadEngine(),
-        this.#settings.loadMemberList?.(),
-      ])
-
-      const documents = engineCode.getOpenDocuments(waypost)
-      return { documents, memberCode, found: await documents.find(target) }
-    }
-    const finding = keepTrying(find, signal, (error) => this.#showFailure(error))
-    const { documents, memberCode, found } = await orAborted(finding, signal)
+    const { documents, memberCode, found } = await this.#findKey(signal)
 
     if (local.copy.id !== undefined && local.copy.id !== toBase64url(found.access.id)) {
       throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
@@ -371,6 +364,43 @@ export class ApplicationDocument {
 
       return this.engine
     }
+  }
+
+  /** Loads the code, and finds the document's id and key. Temporary failures are retried. */
+  async #findKey(signal: AbortSignal) {
+    let hasCode = false
+
+    const find = async () => {
+      const [engineCode, memberCode] = await Promise.all([
+        loadEngine(),
+        this.#settings.loadMemberList?.(),
+      ])
+      hasCode = true
+
+      const documents = engineCode.getOpenDocuments(this.#waypost)
+      return { documents, memberCode, found: await documents.find(this.target) }
+    }
+
+    const onFailure = (error: WaypostError) => {
+      this.#showFailure(error)
+      if (hasCode) {
+        this.#keyMissing.resolve()
+      }
+    }
+
+    const result = await orAborted(keepTrying(find, signal, onFailure), signal)
+    this.#keyMissing = Promise.withResolvers()
+
+    return result
+  }
+
+  /**
+   * Resolves once we have all the unsent work that this device has stored. A device that cannot get
+   * the document's key has stored none, so its only edits are those in memory.
+   */
+  whenUnsentWorkIsLoaded(): Promise<unknown> {
+    const isLoaded = this.local.copy.id !== undefined
+    return isLoaded ? this.whenStarted : Promise.race([this.whenStarted, this.#keyMissing.promise])
   }
 
   /** Resolves when the client is ready. Until then, we fail and close when it does. */
@@ -482,7 +512,7 @@ export class ApplicationDocument {
     await withDeadline(stored, this.replica ? LOADING_WAIT_MS : CLOSE_WAIT_MS, () => {})
 
     if (this.replica === undefined && local.hasUnsentEdits && local.copy.isStored) {
-      this.#sendInBackground()
+      void this.#sendInBackground()
     }
 
     // A Y.Doc that had diverged before it was passed to us has lost nothing here.
@@ -494,13 +524,20 @@ export class ApplicationDocument {
     }
   }
 
-  /** If the client or its code fails, the edits wait on the device for the next page. */
-  #sendInBackground(): void {
+  /** If the client closes or the code fails, the edits wait on the device for the next page. */
+  async #sendInBackground(): Promise<void> {
     const waypost = this.#waypost
+    const handle = getClientHandle(waypost, 'openDocument')
 
-    Promise.all([loadEngine(), this.#followClient(waypost.signal)])
-      .then(([code]) => code.getOpenDocuments(waypost).syncInBackground({ hasUnsentWork: true }))
-      .catch(() => {})
+    try {
+      await this.#followClient(waypost.signal)
+      const { getOpenDocuments } = await loadEngine()
+      getOpenDocuments(waypost).syncInBackground({ hasUnsentWork: true })
+    } catch (error) {
+      // We have no feature host to report to, because that is part of the code which may be
+      // missing. A client that has closed ignores the report.
+      handle.client?.parts.failures.reporter('documents: syncing in the background')(error)
+    }
   }
 
   #describeLoss(closedBy: WaypostError | undefined): WaypostError {

@@ -318,7 +318,9 @@ function createCommonApi(
       // This needs the stored copy, and a replica if files are waiting, but not the edge.
       if (local.copy.id === undefined || local.hasQueuedFiles) {
         lifetime.resource.client?.start()
-        await within('discardUnsent', { closed: source.resource.closed }, () => source.whenStarted)
+        await within('discardUnsent', { closed: source.resource.closed }, () =>
+          source.whenUnsentWorkIsLoaded(),
+        )
       }
 
       if (source.resource.closed.aborted) {

@@ -12,6 +12,7 @@ import {
   type Tab,
   type Team,
 } from '../sim/clients/team.ts'
+import { reportOf } from '../support/report.ts'
 
 const PASSWORD = '3b241101-e2bb-4255-8caf-4136c566a962'
 
@@ -59,7 +60,7 @@ async function strandEdit(open: Open): Promise<void> {
 }
 
 /** Shows the stored notes in a new page, whose client is slow to start. */
-async function openEarly(): Promise<{ tab: Tab; notes: SharedDocument }> {
+async function openEarly(): Promise<{ tab: Tab; waypost: Waypost; notes: SharedDocument }> {
   const first = await openTab()
   await create(first, openPrivate)
   await team.advance(MINUTE)
@@ -70,9 +71,11 @@ async function openEarly(): Promise<{ tab: Tab; notes: SharedDocument }> {
   tab.page.downloadMs = SECOND
   const identity = { name: 'ada', secret: () => team.secret('ada') }
   const options = { identity, token: () => team.token({ userId: 'ada' }) }
-  const start = () => team.sdk.createClient({ edge: 'https://edge.test', ...options })
 
-  return { tab, notes: await tab.run(() => openPrivate(start(), 'notes').ready) }
+  return tab.run(async () => {
+    const waypost = team.sdk.createClient({ edge: 'https://edge.test', ...options })
+    return { tab, waypost, notes: await openPrivate(waypost, 'notes').ready }
+  })
 }
 
 it('discards the stored edits of a document that has only just been opened', async () => {
@@ -81,6 +84,17 @@ it('discards the stored edits of a document that has only just been opened', asy
   await tab.run((waypost) => openInRoom(waypost, 'notes').discardUnsent())
 
   expect(textOf(await tab.run((waypost) => openInRoom(waypost, 'notes').ready))).toBe('one')
+})
+
+it("discards the edits of a room's document whose key is out of reach", async () => {
+  const tab = await openTab()
+  tab.device.goOffline()
+  const notes = await tab.run((waypost) => team.sdk.openDocument(waypost.room('notes')))
+  await append(tab, notes, 'one')
+
+  expect(await tab.run(() => errorCode(notes.discardUnsent()))).toBe('none')
+  expect([notes.state, notes.error?.code]).toEqual(['closed', 'discarded'])
+  expect(await tab.run(() => errorCode(notes.close()))).toBe('none')
 })
 
 describe("a page that has only rooms' documents", () => {
@@ -187,4 +201,19 @@ it('sends an edit of a stored copy that was closed before its client had started
 
   await team.advance(HOUR)
   expect(await readAtEdge(openPrivate)).toBe('one two')
+})
+
+it('reports a failure to send the edit of such a copy', async () => {
+  const { tab, waypost, notes } = await openEarly()
+  const download = Promise.reject(new TypeError('Failed to fetch'))
+  download.catch(() => {})
+  tab.page.downloads.set('open_documents_exports', download)
+
+  await append(tab, notes, ' two')
+  await team.until(() => notes.saved === 'device')
+  await tab.run(() => notes.close())
+  await team.advance(MINUTE)
+
+  const { failures } = await tab.run(() => reportOf(waypost))
+  expect(failures?.['documents: syncing in the background']?.last).toContain('Failed to fetch')
 })
