@@ -1,9 +1,6 @@
 // Turns the application's values into signed messages, and verifies the messages of other
 // publishers. A message body is CBOR, which is compressed if that saves space, and then encrypted
 // if the topic has a password.
-//
-// A *certificate* is the short-lived record with which a peer's messages are verified. An edge that
-// requires tokens *endorses* the certificate of each user who may publish by signing it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -26,10 +23,11 @@ import {
   type MessageFlags,
   messageHeader,
   NONCE_BYTES,
+  type Permit,
+  type PermitHolder,
   splitMessage,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import type { Permit, PermitHolder } from '../../protocol/topics/permit.ts'
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from '../core/internals.ts'
 

@@ -1,7 +1,6 @@
 // The entry point of `waypost/topics`, which offers publish and subscribe for any number of peers.
-// Messages travel through the topic's *relay* at the edge, and over direct links between the
-// subscribers. `openTopic` validates its arguments, and returns a handle on a `Subscription`
-// (subscription.ts), which does the work.
+// `openTopic` validates its arguments, and returns a handle on a `Subscription` (subscription.ts),
+// which does the work. protocol/topics/README.md explains the design, and defines the terms.
 
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'

@@ -1,20 +1,18 @@
-// Manages a topic's direct links on behalf of subscription.ts. The subscribers form an *overlay*, a
-// mesh in which each is linked to a few neighbours. The topic's relay at the edge assigns each
-// subscriber to *groups*, which are hidden rooms, and the `connections` feature picks neighbours
-// from those. That feature is loaded only after the relay's `welcome` frame, so it does not delay
-// the first message.
+// Manages a topic's direct links on behalf of subscription.ts. The relay assigns us to groups, from
+// which the `connections` feature picks our neighbours in the topic's overlay. That feature is
+// loaded only after the welcome, so it does not delay the first message.
 //
 // Any linked peer that knows the overlay's name can take one of our few links. If the edge requires
 // tokens, the name therefore includes the key from the welcome, which only admitted subscribers
-// receive. Before such a peer gets any message, the gossip machine also checks its access.
+// receive. Before such a peer gets any message, the gossip machine also checks its permit.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
+import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/limits.ts'
 import { joinOverlay, type Overlay } from '../connections/index.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
-import { type AssignedGroups, GroupAssignment } from './group-assignment.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
@@ -25,6 +23,13 @@ export interface NeighbourPorts {
   /** Asks the relay to assign us to groups again. It answers with a `groups` frame. */
   requestGroups(): void
   readonly report: FeatureHost['report']
+}
+
+interface AssignedGroups {
+  /** The group in which we stay. */
+  readonly home: string
+  /** A group that we only visit, to get links to random peers outside our own. */
+  readonly temporary: string
 }
 
 /** Our membership in the overlay. The overlay's name includes the edge key that we had then. */
@@ -46,14 +51,20 @@ export class Neighbours {
    */
   #edgeKey = ''
   #topicSize = 0
-  readonly #assignment: GroupAssignment
+  /** Our groups, and how many groups the topic had when we got them. */
+  #assignment: { readonly groups: AssignedGroups; readonly groupCount: number } | undefined
+  /** The relay sends the first assignment without being asked. */
+  #isAwaitingGroups = true
+  #regroupTimer: ReturnType<typeof setTimeout> | undefined
   /** Whether we last told the gossip machine that this device forwards messages for others. */
   #wasForwarder = true
 
   constructor(ports: NeighbourPorts) {
     this.#ports = ports
-    this.#assignment = new GroupAssignment(ports.requestGroups, ports.closed)
-    ports.closed.addEventListener('abort', () => this.#overlay?.leave())
+    ports.closed.addEventListener('abort', () => {
+      clearTimeout(this.#regroupTimer)
+      this.#overlay?.leave()
+    })
   }
 
   get #overlay(): Overlay | undefined {
@@ -85,15 +96,40 @@ export class Neighbours {
   #onSize(size: number): void {
     this.#topicSize = size
     this.#overlay?.setSize(size)
-    this.#assignment.onTopicSize(size)
+
+    // The number of groups depends on the topic's size.
+    if (this.#assignment !== undefined && needsOtherGroups(size, this.#assignment.groupCount)) {
+      this.#requestGroupsLater()
+    }
+
     this.#reconcileMembership()
   }
 
   #onGroups(groups: AssignedGroups): void {
-    if (this.#assignment.tryAdopt(groups, this.#topicSize)) {
-      this.#reconcileMembership()
-      this.#enterGroups()
+    // Groups that we did not ask for may come from a relay that has just restarted, which
+    // undercounts its subscribers until they have all reconnected.
+    if (!this.#isAwaitingGroups) {
+      return this.#requestGroupsLater()
     }
+
+    this.#isAwaitingGroups = false
+    this.#assignment = { groups, groupCount: groupCount(this.#topicSize) }
+    this.#reconcileMembership()
+    this.#enterGroups()
+  }
+
+  /** Asks for new groups after a random delay, so that the subscribers do not all move at once. */
+  #requestGroupsLater(): void {
+    if (this.#ports.closed.aborted) {
+      return
+    }
+
+    const request = () => {
+      this.#regroupTimer = undefined
+      this.#isAwaitingGroups = true
+      this.#ports.requestGroups()
+    }
+    this.#regroupTimer ??= setTimeout(request, REGROUP_MS * (1 + Math.random()))
   }
 
   /** Sends frames to a neighbour. We recognize our own messages by `ownCertificateId`. */
@@ -124,7 +160,7 @@ export class Neighbours {
   #reconcileMembership(): void {
     this.#leaveOutdatedOverlay()
 
-    const hasGroups = this.#assignment.groups !== undefined
+    const hasGroups = this.#assignment !== undefined
     const isAlone = this.#topicSize < 2
     if (this.#membership.state === 'none' && hasGroups && !isAlone && !this.#ports.closed.aborted) {
       void this.#joinOverlay()
@@ -156,7 +192,7 @@ export class Neighbours {
       // We rely on the relay alone for now, and try again at its next `size` or `groups` frame.
       this.#membership = { state: 'none' }
       this.#ports.report.failure('linking to other subscribers')(error)
-      return this.#assignment.requestLater()
+      return this.#requestGroupsLater()
     }
 
     if (this.#ports.closed.aborted) {
@@ -171,7 +207,7 @@ export class Neighbours {
 
   /** Tells the overlay our groups and the topic's size, so that it starts to open links. */
   #enterGroups(): void {
-    const { groups } = this.#assignment
+    const groups = this.#assignment?.groups
     if (this.#overlay === undefined || groups === undefined) {
       return
     }

@@ -1,8 +1,10 @@
 // Implements `Topic.send`. It validates the arguments, signs the messages in order, and hands them
-// to the gossip machine, which sends them to the topic's *relay* at the edge and to our
-// *neighbours* (the subscribers that we are linked to). subscription.ts runs that machine, and
-// reports the outcomes back through `onOutcome` and `signAgain`. messages-in-flight.ts follows each
-// message from when it is signed until its `send` settles.
+// to the gossip machine, which sends them to the relay and to our neighbours. subscription.ts runs
+// that machine, and reports the outcomes back through `onOutcome` and `signAgain`.
+//
+// A `send` resolves once the relay has accepted its message, and that has as many confirmations as
+// the caller has asked for. It rejects if the relay refuses the message, or the caller stops
+// waiting.
 
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -11,18 +13,21 @@ import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type { GossipInput, PublishOutcome } from '../../protocol/topics/gossip/types.ts'
+import type {
+  GossipInput,
+  PublishOutcome,
+  PublishRefusal,
+} from '../../protocol/topics/gossip/types.ts'
 import {
   INFLATED_BYTES_MAX,
   messageCost,
   PUBLISH_RATE,
   rateFor,
 } from '../../protocol/topics/limits.ts'
-import type { TopicMessage } from '../../protocol/topics/message.ts'
+import type { MessageFlags, TopicMessage } from '../../protocol/topics/message.ts'
 import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
 import type { TopicSendOptions } from './api.ts'
 import { messageTooLargeError, type TopicCodec } from './codec.ts'
-import { MessagesInFlight, type OutgoingMessage, type SendProgress } from './messages-in-flight.ts'
 
 export interface PublisherPorts {
   readonly name: string
@@ -40,6 +45,30 @@ export interface PublisherPorts {
   trace(message: TopicMessage, result: Promise<void>): void
 }
 
+/** How far a message has got. */
+interface SendProgress {
+  /** Undefined until the message has been signed. */
+  id?: string
+  /** The id that the message had first, if it has been signed again with a new timestamp. */
+  originalId?: string
+  isAccepted: boolean
+  /** The number of peers that have confirmed the message so far. */
+  confirmations: number
+  readonly confirmationsNeeded: number
+}
+
+interface OutgoingMessage {
+  /** The encoded value, before compression and encryption. */
+  readonly plain: Uint8Array
+  readonly flags: Omit<MessageFlags, 'isCompressed'>
+  readonly progress: SendProgress
+  /** We settle this when the message has succeeded or failed. */
+  readonly outcome: PromiseWithResolvers<void>
+  /** Aborted when the caller stops waiting. */
+  readonly callSignal: AbortSignal
+  onSigned(message: TopicMessage): void
+}
+
 /** The pause before `announceLastMessage` tries again. */
 const ANNOUNCE_RETRY_MS = 1_000
 
@@ -50,7 +79,14 @@ function encodeBody(values: [unknown] | []): Uint8Array {
 
 export class Publisher {
   readonly #ports: PublisherPorts
-  readonly #inFlight: MessagesInFlight
+  /** The signed messages whose `send` has not settled, by id. */
+  readonly #awaitingOutcome = new Map<string, OutgoingMessage>()
+  /**
+   * The id of the last reliable message that was accepted, followed by those of later ones that may
+   * still fail. The next message names the last of them as its predecessor. One that has failed
+   * must not be named, because subscribers would wait for it.
+   */
+  #predecessors: string[] = []
   /** The promises of all unsettled `send` calls, including those not yet signed. */
   readonly #unsettledCalls = new Set<Promise<void>>()
   readonly #signing = new SerialQueue()
@@ -59,7 +95,6 @@ export class Publisher {
 
   constructor(ports: PublisherPorts) {
     this.#ports = ports
-    this.#inFlight = new MessagesInFlight(ports.name, (input) => ports.dispatch(input))
   }
 
   async send(value: unknown, options: TopicSendOptions = {}): Promise<void> {
@@ -80,7 +115,7 @@ export class Publisher {
    * detect the gap.
    */
   async announceLastMessage(): Promise<void> {
-    if (this.#inFlight.lastReliableId === undefined || this.#isAnnouncing) {
+    if (this.#predecessors.length === 0 || this.#isAnnouncing) {
       return
     }
 
@@ -139,7 +174,7 @@ export class Publisher {
 
     await call.finally(() => {
       this.#unsettledCalls.delete(call)
-      this.#inFlight.cancelIfUnsettled(progress)
+      this.#cancelIfUnsettled(progress)
     })
   }
 
@@ -157,7 +192,7 @@ export class Publisher {
       flags,
       compressFromBytes: compressFromBytes(),
       edgeNowMs: edgeMs,
-      previousId: this.#inFlight.lastReliableId,
+      previousId: this.#predecessors.at(-1),
       originalId: progress.originalId,
     })
 
@@ -166,7 +201,15 @@ export class Publisher {
     }
 
     this.#chargeRateLimit(signed.message)
-    this.#inFlight.add(signed.message.id, outgoing)
+
+    const { id } = signed.message
+    progress.id = id
+    this.#awaitingOutcome.set(id, outgoing)
+
+    if (flags.isReliable) {
+      this.#predecessors.push(id)
+    }
+
     outgoing.onSigned(signed.message)
     dispatch({ kind: 'publish', ...signed })
   }
@@ -183,12 +226,14 @@ export class Publisher {
     }
   }
 
+  // ---- outcomes ---------------------------------------------------------------------------------
+
   /**
    * Called when the relay has refused a message because of its timestamp, as happens after the
    * device has slept. Signs the message again with the current time, which gives it a new id.
    */
   signAgain(id: string): void {
-    const outgoing = this.#inFlight.takeRefused(id)
+    const outgoing = this.#takeFailed(id)
     if (outgoing !== undefined) {
       outgoing.progress.originalId ??= id
       this.#signInTurn(outgoing)
@@ -197,7 +242,81 @@ export class Publisher {
 
   /** Handles the relay's acceptance or refusal, or a neighbour's confirmation. */
   onOutcome(effect: PublishOutcome): void {
-    this.#inFlight.onOutcome(effect)
+    switch (effect.kind) {
+      case 'accepted':
+        return this.#onAccepted(effect.id)
+      case 'confirmed':
+        return this.#onConfirmed(effect.id, effect.count)
+      case 'refused':
+        return this.#onRefused(effect)
+    }
+  }
+
+  #onAccepted(id: string): void {
+    // An accepted message can no longer fail, so no earlier one will be needed as a predecessor.
+    this.#predecessors.splice(0, Math.max(0, this.#predecessors.indexOf(id)))
+
+    const progress = this.#awaitingOutcome.get(id)?.progress
+    if (progress === undefined) {
+      return
+    }
+
+    progress.isAccepted = true
+
+    const needed = progress.confirmationsNeeded
+    if (needed === 0) {
+      this.#succeed(id)
+    } else {
+      this.#ports.dispatch({ kind: 'collectConfirmations', id, needed })
+    }
+  }
+
+  #onConfirmed(id: string, count: number): void {
+    const progress = this.#awaitingOutcome.get(id)?.progress
+    if (progress === undefined) {
+      return
+    }
+
+    progress.confirmations = count
+
+    if (count === progress.confirmationsNeeded) {
+      this.#succeed(id)
+    }
+  }
+
+  #onRefused(refusal: PublishRefusal): void {
+    const outgoing = this.#takeFailed(refusal.id)
+
+    // A message that was signed again may have arrived under its first id.
+    const mayHaveArrived = refusal.mayHaveArrived || outgoing?.progress.originalId !== undefined
+    outgoing?.outcome.reject(refusalError({ ...refusal, mayHaveArrived }, this.#ports.name))
+  }
+
+  #succeed(id: string): void {
+    this.#awaitingOutcome.get(id)?.outcome.resolve()
+    this.#awaitingOutcome.delete(id)
+  }
+
+  /** A message that still awaits its outcome when its call ends has timed out or was aborted. */
+  #cancelIfUnsettled({ id, isAccepted }: SendProgress): void {
+    if (id === undefined || !this.#awaitingOutcome.delete(id)) {
+      return
+    }
+
+    if (!isAccepted) {
+      this.#takeFailed(id)
+    }
+
+    this.#ports.dispatch({ kind: 'cancel', id })
+  }
+
+  /** Forgets an id that will not be accepted. Returns its message, if the caller still waits. */
+  #takeFailed(id: string): OutgoingMessage | undefined {
+    const outgoing = this.#awaitingOutcome.get(id)
+    this.#awaitingOutcome.delete(id)
+    this.#predecessors = this.#predecessors.filter((other) => other !== id)
+
+    return outgoing
   }
 
   /** Resolves once every message sent so far has succeeded or failed. */
@@ -236,4 +355,20 @@ function sendTimeoutError(timeoutMs: number, progress: SendProgress): WaypostErr
     'timeout',
     `send: the relay did not confirm the message within ${timeoutMs} ms; subscribers with direct links may have it`,
   )
+}
+
+function refusalError(refusal: PublishRefusal, topic: string): WaypostError {
+  const { reason, retryAfterMs, mayHaveArrived } = refusal
+  if (reason === 'rate-limited') {
+    return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
+      retryAfterMs,
+    })
+  }
+
+  // `not-allowed` promises that nothing was delivered, but the user may only just have lost the
+  // right.
+  const code = mayHaveArrived ? 'read-only' : reason
+  return new WaypostError(code, `send: this user has read-only access to the topic '${topic}'`, {
+    hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
+  })
 }

@@ -1,8 +1,5 @@
 // The socket to a topic's relay. It encodes and decodes frames, and reconnects after the device has
-// slept.
-//
-// The relay is the Durable Object that distributes a topic's messages. Its first frame on each
-// socket is a *welcome*, which carries the edge's time.
+// slept, because the welcome carries the edge's time.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'

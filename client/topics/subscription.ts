@@ -1,14 +1,10 @@
-// An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the
-// application.
+// An open topic. It hosts the gossip machine (protocol/topics/gossip), which decides what to
+// deliver, forward and request, and connects that to the relay, the neighbours and the application.
 //
-// The *relay* is the Durable Object that distributes the topic's messages. *Neighbours* are the
-// subscribers to which we have direct links. The machine (protocol/topics/gossip) decides what to
-// deliver, forward and request.
-//
-// Each call of `openTopic` returns its own *handle*. All handles on a topic share one subscription,
-// which reaches them through the core's `Resource`: it holds their state and emits their events.
+// All handles on a topic share one subscription, which reaches them through the core's `Resource`:
+// that holds their state and emits their events.
 
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
@@ -18,7 +14,9 @@ import {
   type DeliverEffect,
   type GossipEffect,
   type GossipInput,
+  type PermitCheck,
   RELAY,
+  type SignatureCheck,
 } from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
 import { messageTimeMs } from '../../protocol/topics/message.ts'
@@ -31,16 +29,20 @@ import {
   type Resource,
 } from '../core/index.ts'
 import { getEdges, getExtensions } from '../core/internals.ts'
-import type { TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
-import { CheckQueue } from './checks.ts'
+import type { TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { NO_VALUE, TopicCodec } from './codec.ts'
-import { TopicInbox } from './inbox.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
 import { reportLinks, traceReceived, traceSent } from './telemetry.ts'
 
 type Events = TopicEvents<unknown>
+
+/**
+ * Maximum number of messages that are buffered until the first listener is added. Beyond that, the
+ * oldest is dropped and the topic emits `missed`.
+ */
+const WAITING_MAX = 100
 
 export class Subscription {
   readonly #name: string
@@ -54,7 +56,8 @@ export class Subscription {
   readonly #publisher: Publisher
   readonly #neighbours: Neighbours
   readonly #getInbox = oncePer((handle: OpenHandle<Events>) => new TopicInbox(handle))
-  readonly #checks: CheckQueue
+  /** The machine's checks run one at a time, so that messages stay in order. */
+  readonly #checks = new SerialQueue()
   /** Aborted at the end. Unlike `resource.closed`, it waits until the last messages were sent. */
   readonly #closing = new AbortController()
   readonly #stopWatchingEdges: () => void
@@ -77,7 +80,6 @@ export class Subscription {
     this.#gossip = new Gossip({ settings, random: Math.random })
     this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
 
-    this.#checks = this.#createCheckQueue()
     this.#relay = this.#createRelaySocket(cipher.tag)
     this.#neighbours = this.#createNeighbours(cipher.tag)
     this.#publisher = this.#createPublisher(options)
@@ -88,15 +90,6 @@ export class Subscription {
     resource.onEnd = (error) => this.#shutDown(error)
 
     this.#relay.start()
-  }
-
-  #createCheckQueue(): CheckQueue {
-    return new CheckQueue({
-      codec: this.#codec,
-      hasSeen: (messageId) => this.#gossip.hasSeen(messageId),
-      dispatch: (input) => this.#runner.dispatch(input),
-      reportFailure: (error) => this.#host.report.failure('verifying a message')(error),
-    })
   }
 
   #createRelaySocket(tag: string): RelaySocket {
@@ -240,8 +233,10 @@ export class Subscription {
 
       case 'checkCertificate':
       case 'checkMessage':
+        return void this.#checks.run(() => this.#checkSignature(effect))
+
       case 'checkPermit':
-        return this.#checks.add(effect)
+        return void this.#checks.run(() => this.#checkPermit(effect))
 
       case 'deliver':
         return this.#deliver(effect)
@@ -265,6 +260,27 @@ export class Subscription {
     }
   }
 
+  async #checkPermit(check: PermitCheck): Promise<void> {
+    const holder = { peer: check.peer, connectionId: check.from }
+    const isValid = await this.#codec.checkPermit(holder, check.permit)
+    this.#runner.dispatch({ kind: 'permitChecked', check, isValid })
+  }
+
+  /** Verifies a certificate or a message, unless another copy was verified while it waited. */
+  async #checkSignature(check: SignatureCheck): Promise<void> {
+    if (check.kind === 'checkMessage' && this.#gossip.hasSeen(check.message.id)) {
+      return this.#runner.dispatch({ kind: 'checked', check, verdict: 'duplicate' })
+    }
+
+    const checking =
+      check.kind === 'checkCertificate'
+        ? this.#codec.checkCertificate(check.certificate)
+        : this.#codec.checkMessage(check.certificate, check.message)
+    const result = await checking.catch(this.#host.report.failure('verifying a message'))
+
+    this.#runner.dispatch({ kind: 'checked', check, verdict: 'unacceptable', ...result })
+  }
+
   /** Passes a verified message to every handle, unless it is empty, blocked or from an impostor. */
   #deliver(effect: DeliverEffect): void {
     const { value, certificate, message } = effect
@@ -283,5 +299,55 @@ export class Subscription {
     traceReceived(this.#host, message, via)
 
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
+  }
+}
+
+/** Holds the messages of one handle until the application has added a listener for them. */
+class TopicInbox {
+  readonly #handle: OpenHandle<TopicEvents<unknown>>
+  readonly #waiting: { readonly message: unknown; readonly info: TopicMessageInfo }[] = []
+  /** Like messages, the `missed` event is buffered until the application adds a listener for it. */
+  #hasMissed = false
+
+  constructor(handle: OpenHandle<TopicEvents<unknown>>) {
+    this.#handle = handle
+    handle.onListener = () => this.#deliverWaiting()
+  }
+
+  deliver(message: unknown, info: TopicMessageInfo): void {
+    this.#waiting.push({ message, info })
+
+    if (this.#waiting.length > WAITING_MAX) {
+      this.#waiting.shift()
+      this.#hasMissed = true
+    }
+
+    // Do nothing until there is a message listener. Otherwise, once the buffer is full, every
+    // further message would emit `missed` again.
+    if (this.#handle.listeners.has('message')) {
+      this.#deliverWaiting()
+    }
+  }
+
+  reportMissed(): void {
+    this.#hasMissed = true
+    this.#deliverWaiting()
+  }
+
+  #deliverWaiting(): void {
+    const { listeners, signal } = this.#handle
+    while (listeners.has('message') && !signal.aborted) {
+      const next = this.#waiting.shift()
+      if (next === undefined) {
+        break
+      }
+
+      listeners.emit('message', next.message, next.info)
+    }
+
+    if (this.#hasMissed && listeners.has('missed') && !signal.aborted) {
+      this.#hasMissed = false
+      listeners.emit('missed')
+    }
   }
 }

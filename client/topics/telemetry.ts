@@ -1,6 +1,5 @@
-// Adds topics to the monitoring reports that the client sends to the edge. subscription.ts uses it
-// to report its links to other subscribers (its *neighbours*), and to record a tracing span for
-// each sampled message.
+// Adds topics to the monitoring reports that the client sends to the edge: the links to our
+// neighbours, and a tracing span for each sampled message.
 
 import { readTraceId, type TopicMessage } from '../../protocol/topics/message.ts'
 import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'
@@ -9,26 +8,15 @@ import { extendCore, getLinks } from '../core/internals.ts'
 /** Returns the current neighbours in one topic. */
 type GetNeighbours = () => readonly Endpoint[]
 
-/** Lists the links of all of a client's open topics whenever the client makes a report. */
-class TopicLinkReports {
-  readonly #openTopics = new Set<GetNeighbours>()
-  readonly #host: FeatureHost
+/** The open topics of a client, whose links are listed whenever it makes a report. */
+const getOpenTopics = oncePer((host: FeatureHost) => {
+  const topics = new Set<GetNeighbours>()
 
-  constructor(host: FeatureHost) {
-    this.#host = host
-    extendCore(host, { topicLinks: () => this.#listLinks() })
-  }
+  const topicLinks = () => {
+    const links = getLinks(host)
 
-  addTopic(getNeighbours: GetNeighbours, closed: AbortSignal): void {
-    this.#openTopics.add(getNeighbours)
-    closed.addEventListener('abort', () => this.#openTopics.delete(getNeighbours))
-  }
-
-  #listLinks() {
-    const links = getLinks(this.#host)
-    const neighbours = [...this.#openTopics].flatMap((getNeighbours) => getNeighbours())
-
-    return neighbours
+    return [...topics]
+      .flatMap((getNeighbours) => getNeighbours())
       .map((neighbour) => links.find(neighbour))
       .filter((link) => link !== undefined)
       .filter(({ isReachable }) => isReachable)
@@ -38,9 +26,10 @@ class TopicLinkReports {
         roundTripMs,
       }))
   }
-}
+  extendCore(host, { topicLinks })
 
-const getLinkReports = oncePer((host: FeatureHost) => new TopicLinkReports(host))
+  return topics
+})
 
 /** Includes a topic's links in the client's reports until the topic closes. */
 export function reportLinks(
@@ -48,7 +37,9 @@ export function reportLinks(
   getNeighbours: GetNeighbours,
   closed: AbortSignal,
 ): void {
-  getLinkReports(host).addTopic(getNeighbours, closed)
+  const topics = getOpenTopics(host)
+  topics.add(getNeighbours)
+  closed.addEventListener('abort', () => topics.delete(getNeighbours))
 }
 
 /** Records a span that lasts until our own message has been sent, or has failed. */

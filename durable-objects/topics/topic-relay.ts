@@ -1,18 +1,14 @@
-// The Durable Object behind one node of a topic's relay tree, over which the subscribers are
-// spread. This class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that
-// machine with sockets, calls to other relay objects (relay-calls.ts), and signature verification
-// (publisher-verifier.ts).
-//
-// If the edge requires tokens, each subscriber has a *lease*, which states its rights and when they
-// expire. Such an edge also *endorses* the certificate of each publisher by signing it. With
-// each lease, it signs a *permit*, which shows other subscribers that this one may read the topic.
+// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
+// (protocol/topics/relay/machine.ts), and provides that with sockets, calls to the other relay
+// objects, and the verification of signatures. If the edge requires tokens, it also endorses the
+// certificates of publishers, and issues a permit with each lease.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
-import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
+import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { FULL_BUCKET } from '../../protocol/core/base/token-bucket.ts'
-import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
+import { type Ed25519Key, nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { fromStoredPayer } from '../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -21,13 +17,25 @@ import {
   parseRelayObjectName,
   RELAY_HEADER,
   ROOT,
+  regionOfNode,
+  relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
 import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { PEER_BATCH_MAX, TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
-import { CRASH_CHECK_MS, TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
+import {
+  CERTIFICATE_LIFETIME_MS,
+  PEER_BATCH_MAX,
+  RELAYED_AHEAD_MAX_MS,
+  TOPIC_PING_MS,
+} from '../../protocol/topics/limits.ts'
+import type { Certificate, TopicMessage } from '../../protocol/topics/message.ts'
+import {
+  CRASH_CHECK_MS,
+  RELAY_CALL_TIMEOUT_MS,
+  TOPIC_LIMITS,
+} from '../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
 import type {
@@ -43,14 +51,12 @@ import { LeasedSockets } from '../core/leased-sockets.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import { subtle, suite } from '../core/native-suite.ts'
+import { OrderedCalls } from '../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { sendTo } from '../core/websocket.ts'
-import { PublisherVerifier } from './publisher-verifier.ts'
-import { RelayCalls } from './relay-calls.ts'
 import { TopicReporter } from './topic-reporter.ts'
-import { WakeTimer } from './wake-timer.ts'
 
 /**
  * A subscriber is considered gone after three missed pings, and is removed at the object's next
@@ -62,6 +68,11 @@ const SWEEP_INTERVAL_MS = 5_000
 
 interface TopicRelayEnv extends PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
+}
+
+/** Another relay object of this topic. */
+interface RelayStub {
+  relay(call: RelayCall): Promise<Tally>
 }
 
 const TREE_KEY = 'tree'
@@ -85,17 +96,24 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
   readonly #topic: TopicAddress
   readonly #machine: Relay<WebSocket>
   readonly #signatures: TopicSignatures
-  readonly #verifier: PublisherVerifier
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
-  readonly #calls: RelayCalls
+  /** Keeps the calls to each other object in order, and retries a failed call once. */
+  readonly #objectCalls = new OrderedCalls((node: string) => {
+    const locationHint = regionOfNode(node)
+    const name = relayObjectName(this.#topic, node)
+    const stub = this.env.TOPIC_RELAYS.getByName(name, locationHint && { locationHint })
+
+    return stub as unknown as RelayStub
+  })
+  readonly #pendingCalls = new Set<Promise<unknown>>()
   readonly #loadKeys = lazy(async () => {
     const secret = secretBytes('PASS_SECRET', await passSecret(this.env))
     return relayKeys(subtle, suite.hash, secret, this.#topic)
   })
   /** Frames are handled strictly in order, even though verification is asynchronous. */
   readonly #frameQueue = new SerialQueue()
-  readonly #timer = new WakeTimer(() => this.#dispatch({ kind: 'wake' }))
+  #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
 
   constructor(ctx: DurableObjectState, env: TopicRelayEnv) {
     super(ctx, env)
@@ -122,13 +140,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
       stored,
     })
 
-    this.#calls = new RelayCalls(env, topic, (reply) => this.#dispatch(reply))
     this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
-    this.#verifier = new PublisherVerifier(this.#signatures, {
-      loadKeys: () => this.#loadKeys(),
-      close: (socket, reason) => this.sockets.close(socket, reason),
-      dispatch: (input) => this.#dispatch(input),
-    })
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 
@@ -171,7 +183,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     return undefined
   }
 
-  /** Accepts the socket, and sends its first frame, the *welcome*, before the machine sends any. */
+  /** Accepts the socket, and sends the welcome before the machine sends any frame. */
   #addSubscriber(
     upgrade: Upgrade,
     joining: NewSubscriber,
@@ -208,14 +220,14 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     this.sockets.closeExpired()
     this.#closeSilentSockets()
 
-    const earlierCalls = new Set(this.#calls.pending)
+    const earlierCalls = new Set(this.#pendingCalls)
     this.#dispatch({ kind: 'call', call })
 
     // If an object without subscribers crashes, no socket closes, so nobody would notice that its
     // messages were lost. It therefore responds only after it has forwarded them, so that a crash
     // makes the caller's call fail.
     if (this.#machine.subscribers.size === 0) {
-      const newCalls = [...this.#calls.pending].filter((pending) => !earlierCalls.has(pending))
+      const newCalls = [...this.#pendingCalls].filter((pending) => !earlierCalls.has(pending))
       await Promise.all(newCalls)
     }
 
@@ -273,12 +285,78 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
 
       for (const effect of effects) {
         if (effect.kind === 'verifyMessage') {
-          await this.#verifier.verifyMessage(socket, effect.certificate, effect.message)
+          await this.#verifyMessage(socket, effect.certificate, effect.message)
         } else if (effect.kind === 'verifyCertificate') {
-          await this.#verifier.verifyCertificate(socket, effect.certificate, lease)
+          await this.#verifyCertificate(socket, effect.certificate, lease)
         }
       }
     }
+  }
+
+  /** Verifies a message for the machine. A forgery closes the socket. */
+  async #verifyMessage(
+    socket: WebSocket,
+    certificate: Certificate,
+    message: TopicMessage,
+  ): Promise<void> {
+    if (!(await this.#signatures.verifyMessage(certificate, message))) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
+    this.#dispatch({ kind: 'messageVerified', socket, certificate, message })
+  }
+
+  /** Verifies a certificate for the machine. A forgery closes the socket. */
+  async #verifyCertificate(
+    socket: WebSocket,
+    certificate: Certificate,
+    lease: Lease | undefined,
+  ): Promise<void> {
+    if (!(await this.#signatures.isSelfConsistent(certificate))) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
+    // Without a lease, the edge requires no tokens, and so the certificate needs no endorsement.
+    if (lease === undefined) {
+      this.#dispatch({ kind: 'certificateVerified', socket, certificate })
+      return
+    }
+
+    // If the secret cannot be fetched, we close the socket, so that its client tries again.
+    const { edgeKey } = await this.#loadKeys().catch((error) => {
+      this.sockets.close(socket, 'internal')
+      throw error
+    })
+
+    // An honest client can send a certificate that we refuse, for example if its clock is ahead. We
+    // ignore the certificate, and the subscriber learns more from the replies to its messages.
+    const endorsed = await this.#endorse(certificate, lease, edgeKey)
+    if (endorsed !== undefined) {
+      this.#dispatch({ kind: 'certificateVerified', socket, certificate: endorsed })
+    }
+  }
+
+  /**
+   * Endorses the subscriber's own certificate. Another peer's certificate must already be endorsed.
+   * Resolves to the endorsed certificate, or to undefined if it is refused.
+   */
+  async #endorse(
+    certificate: Certificate,
+    lease: Lease,
+    edgeKey: Ed25519Key,
+  ): Promise<Certificate | undefined> {
+    if (certificate.peer !== lease.peer) {
+      const isEndorsed = await this.#signatures.isEndorsed(certificate, edgeKey.publicKey)
+      return isEndorsed ? certificate : undefined
+    }
+
+    // A certificate that expires too far in the future would let the user publish long after losing
+    // access.
+    if (certificate.expiresAtMs > Date.now() + CERTIFICATE_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) {
+      return undefined
+    }
+
+    return this.#signatures.endorse(certificate, edgeKey, lease.user)
   }
 
   // ---- running the machine ----------------------------------------------------------------------
@@ -295,7 +373,7 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     }
 
     this.#reportMetrics(input, nowMs)
-    this.#timer.set(this.#machine.wakeAtMs, nowMs)
+    this.#setTimer(this.#machine.wakeAtMs, nowMs)
 
     // A crash now could lose messages that other objects need. An alarm survives the crash and
     // restarts this object, which then reports the loss.
@@ -304,6 +382,28 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     }
 
     return effects
+  }
+
+  /** Moves the timer to this time, or cancels it if the time is undefined. */
+  #setTimer(atMs: number | undefined, nowMs: number): void {
+    if (atMs === this.#timer?.atMs) {
+      return
+    }
+
+    if (this.#timer !== undefined) {
+      clearTimeout(this.#timer.id)
+      this.#timer = undefined
+    }
+
+    if (atMs === undefined) {
+      return
+    }
+
+    const wake = () => {
+      this.#timer = undefined
+      this.#dispatch({ kind: 'wake' })
+    }
+    this.#timer = { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
   }
 
   #reportMetrics(input: RelayInput<WebSocket>, nowMs: number): void {
@@ -339,8 +439,13 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
         void this.#sendGroups(effect.socket, effect.peer, effect.count)
         return
 
-      case 'call':
-        return this.#calls.start(effect.to, effect.call)
+      case 'call': {
+        const calling: Promise<unknown> = this.#callRelay(effect.to, effect.call).finally(() =>
+          this.#pendingCalls.delete(calling),
+        )
+        this.#pendingCalls.add(calling)
+        return
+      }
 
       case 'saveAttachment':
         return this.sockets.save(effect.socket, effect.attachment)
@@ -359,7 +464,22 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
     }
   }
 
-  /** Tells a subscriber its groups, the hidden rooms in which it finds peers to link to. */
+  /**
+   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the
+   * subscribers served through the called object are notified of the lost messages.
+   */
+  async #callRelay(node: string, call: RelayCall): Promise<void> {
+    const attempt = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
+
+    // A reply without a tally tells the machine that the call has failed.
+    const tally = await this.#objectCalls.call(node, attempt).catch((error) => {
+      logFailure(`a topic's relay object '${node}' could not be called`, error)
+      return undefined
+    })
+
+    this.#dispatch({ kind: 'reply', from: node, call, tally })
+  }
+
   async #sendGroups(socket: WebSocket, peer: string, groupCount: number): Promise<void> {
     try {
       const keys = await this.#loadKeys()

@@ -1,6 +1,5 @@
-// Reports a topic's size and message rate to the metrics service. A large topic is spread over a
-// tree of objects (topic-relay.ts), of which only the root reports. The root calls `observe` while
-// it is handling other events, so reporting never wakes it.
+// Reports a topic's size and message rate to the metrics service. Only the root of a topic's tree
+// reports. It calls `observe` while it is handling other events, so reporting never wakes it.
 
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'

@@ -1,9 +1,8 @@
-// The names of a topic (a publish/subscribe channel) and of its *relay objects*, which are the
-// Durable Objects that distribute its messages.
+// The names of a topic and of its relay objects.
 //
-// A topic's relay objects form a tree. The root is named '', a regional node has a name such as
-// 'weur', and their descendants have names such as '.1' or 'weur.3.1'. A node's name therefore
-// identifies both its parent and its region.
+// The root of a topic's tree is named '', a regional node has a name such as 'weur', and their
+// descendants have names such as '.1' or 'weur.3.1'. A node's name therefore identifies both its
+// parent and its region.
 
 import { isRegion, REGIONS, type Region } from '../core/edge/regions.ts'
 

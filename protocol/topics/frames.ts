@@ -1,21 +1,17 @@
 // The frames of a topic, used both between a subscriber and its relay and between neighbours. Each
 // frame has a type (1 byte), a length (2 bytes) and a payload. One message on a socket or link may
 // hold several frames.
-//
-// The relay is the Durable Object that distributes the messages, and neighbours are subscribers
-// with a direct link. A *certificate* is the short-lived record with which a peer's messages are
-// verified.
 
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
 import {
   CERTIFICATE_ID_BYTES,
+  PERMIT,
   parseCertificate,
   parseMessage,
   TOPIC_MESSAGE_ID_BYTES,
 } from './message.ts'
-import { PERMIT } from './permit.ts'
 
 export const GROUP_BYTES = 8
 
@@ -97,10 +93,7 @@ const FRAME = t.union(
     },
     /** The number of subscribers. */
     size: { size: t.u32 },
-    /**
-     * A *group* is a hidden room in which subscribers find neighbours. The subscriber stays in its
-     * `home` group, and only visits the `temporary` one.
-     */
+    /** The subscriber stays in its `home` group, and only visits the `temporary` one. */
     groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
     /** Asks for new groups, because the topic's size has changed. */
     wantGroups: {},

@@ -1,11 +1,9 @@
-// The binary formats of a topic's messages and of *certificates*, which are the short-lived records
-// with which a peer's messages are verified.
+// The binary formats of a topic's messages, certificates and permits.
 //
 //   certificate  `CERTIFICATE`, and an endorsement if the edge requires tokens
 //   message      `HEADER`, the original id if the message is redated, the body, and a signature
 //
-// An *endorsement* is the edge's signature, followed by the user as JSON. A message is *redated* if
-// the edge has refused its timestamp, and its publisher signs it once more with the current time.
+// An endorsement is the edge's signature, followed by the user as JSON.
 
 import { concat, Reader, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -218,3 +216,25 @@ export function messageTimeMs(id: string, nowMs: number): number {
   const differenceMs = (lowBits - wholeMs) | 0
   return wholeMs + differenceMs
 }
+
+// ---- permits ------------------------------------------------------------------------------------
+
+/** The signature also covers the topic and the holder, which the verifier already knows. */
+export const PERMIT = t.record({
+  /** Both times are on the edge's clock. */
+  issuedAtMs: t.u64,
+  expiresAtMs: t.u64,
+  signature: t.bytes(SIZES.compactSignature),
+})
+
+/**
+ * The client to which a permit is issued. A link proves both of its ids. The peer id alone would
+ * not do, because a removed device shares that with its user's other devices.
+ */
+export interface PermitHolder {
+  readonly peer: string
+  readonly connectionId: string
+}
+
+export type Permit = t.Infer<typeof PERMIT>
+export type PermitPeriod = Omit<Permit, 'signature'>

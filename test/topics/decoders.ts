@@ -3,8 +3,7 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { decodeFrames } from '../../protocol/topics/frames.ts'
-import { parseCertificate, parseMessage } from '../../protocol/topics/message.ts'
-import { PERMIT } from '../../protocol/topics/permit.ts'
+import { PERMIT, parseCertificate, parseMessage } from '../../protocol/topics/message.ts'
 import type { Decoders } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
@@ -12,6 +11,9 @@ export const decoders: Decoders = {
     peerFrames: (bytes) => decodeFrames(bytes, 'peer'),
     relayFrames: (bytes) => decodeFrames(bytes, 'relay'),
   },
-  'protocol/topics/message.ts': { parseMessage, parseCertificate },
-  'protocol/topics/permit.ts': { permit: (bytes) => t.tryDecode(PERMIT, bytes) },
+  'protocol/topics/message.ts': {
+    parseMessage,
+    parseCertificate,
+    permit: (bytes) => t.tryDecode(PERMIT, bytes),
+  },
 }

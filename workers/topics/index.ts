@@ -1,11 +1,11 @@
 // The routes of topics, which deliver published messages to many subscribers. The Worker admits a
 // subscriber just as it admits a room member, and then finds a relay object with spare capacity.
-//
-// Relay objects are the Durable Objects that distribute a topic's messages. They form a tree, in
-// which each has a name called its *node*. A full object redirects a new subscriber to a child.
+// Operators can also list the largest topics, as their roots last reported them.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { METRICS_SERVICE, type SourceService } from '../../protocol/core/edge/metrics.ts'
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   isNode,
@@ -16,12 +16,13 @@ import {
   TAG_PATTERN,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/types.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
+import type { Redirect } from '../../protocol/topics/relay/tree.ts'
+import type { NewSubscriber } from '../../protocol/topics/relay/types.ts'
+import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
+import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
 import { getRequestRegion } from '../core/region.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
-import { topicListRoute } from './list.ts'
 
 interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<RoomStub>
@@ -44,6 +45,43 @@ const subscribeQuery = {
     'Derived from the password, if the topic has one',
     s.text({ pattern: TAG_PATTERN }),
   ),
+}
+
+const Topic = s.object(
+  {
+    name: s.text(),
+    hasPassword: s.flag,
+    size: s.described('Subscribers', s.count),
+    messagesPerSecond: s.described('Average rate between the last two reports', {
+      type: 'number',
+      minimum: 0,
+    }),
+    objects: s.described('Relay objects', s.count),
+    regions: s.described(
+      'Regions that have their own relay object, not counting the root',
+      s.list(s.text()),
+    ),
+    reportedAtMs: s.described('Time of the last report. Idle topics do not report', s.ms),
+  },
+  'Topic',
+)
+
+const topicListRoute: Route = {
+  summary: "List a network's topics with their size, message rate and topology",
+  access: 'viewer',
+  query: { network: s.networkName },
+  responses: {
+    200: s.json(
+      `The ${TOPICS_LISTED_MAX} largest`,
+      s.object({ atMs: s.ms, total: s.count, topics: s.list(Topic) }),
+    ),
+  },
+  async handler(c) {
+    const service = serviceClient<SourceService>(c.env, METRICS_SERVICE)
+    const { details, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
+
+    return c.json({ atMs: Date.now(), total, topics: details })
+  },
 }
 
 export const topics: EdgeFeature = {
@@ -93,8 +131,8 @@ function getRelay(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
 }
 
 /**
- * `socketRoute` also adds a route at which a subscriber renews its socket's authorization, its
- * *lease*. That request must reach the object with the socket, whose node begins the lease's id.
+ * `socketRoute` also adds a route at which a subscriber renews its lease. That request must reach
+ * the object with the socket, whose node begins the lease's id.
  */
 function findRelayOfLease(c: EdgeContext): RoomStub | undefined {
   const [node = ''] = (c.req.query('lease') ?? '').split(':')

@@ -1,6 +1,4 @@
-// Derives two things from a topic's password: a *tag*, which is part of the name of the topic's
-// Durable Object so that each password leads to a separate topic, and the key that encrypts message
-// bodies.
+// Derives a topic's tag, and the key that encrypts its message bodies, from its password.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'

@@ -1,6 +1,5 @@
-// The values that a topic's relay (its Durable Object) derives from the edge's secret: the key with
-// which it endorses publishers, and the names of *groups*, which are the hidden rooms in which
-// subscribers find their neighbours.
+// The values that a topic's relay derives from the edge's secret: the key with which it endorses
+// publishers, and the names of the groups.
 
 import { Reader, utf8 } from '../../core/base/bytes.ts'
 import { toHex } from '../../core/base/encoding.ts'

@@ -1,8 +1,7 @@
 // Signs and verifies the certificates, messages and permits of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
 //
-// A *certificate* is a short-lived record that a publisher makes for itself, and with which its
-// messages are verified. Its layout is:
+// A publisher makes its own certificate, whose layout is:
 //
 //   id | peer id, expiry, nonce, preimage | the edge's signature, user (both optional)
 //
@@ -22,12 +21,14 @@ import {
   type Certificate,
   getPreimage,
   NONCE_BYTES,
+  type Permit,
+  type PermitHolder,
+  type PermitPeriod,
   parseCertificate,
   parseMessage,
   splitCertificate,
   type TopicMessage,
 } from '../message.ts'
-import type { Permit, PermitHolder, PermitPeriod } from '../permit.ts'
 
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
 const PERMIT_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic permit')

@@ -1,9 +1,6 @@
 // Caches a topic's verified certificates, and holds messages whose certificate has not arrived yet.
 // A certificate is larger than a typical message, so it is not sent with each one. Instead, we
-// request it from whoever sent us a message with an unknown certificate.
-//
-// A message's *source* is either the relay (the Durable Object that distributes the topic) or a
-// neighbour (a subscriber to which we have a direct link).
+// request it from whoever sent us a message with an unknown certificate: the relay or a neighbour.
 //
 // Signatures are checked outside the state machine: we emit `checkCertificate` or `checkMessage`,
 // and a certificate that turns out to be valid comes back through `addVerified`.

@@ -1,23 +1,21 @@
 // Decides when a subscriber must tell its application that messages may have been lost. There are
 // two sources of evidence.
 //
-// The first source is the *relay*, the Durable Object that distributes the topic. After a reconnect
-// we request a replay of what we lack (replay-cursor.ts), and the relay answers `missed` if its log
-// does not reach back that far. The relay also sends `missed` when it withholds a message from us,
-// or when it learns that messages from another relay object were lost. This covers every message
-// whose `send` resolved, because `send` waits for the relay to accept its message.
+// The first source is the relay. After a reconnect we request a replay of what we lack, and the
+// relay answers `missed` if its log does not reach back that far. It also sends `missed` when it
+// withholds a message from us, or when it learns that messages from another relay object were lost.
+// This covers every message whose `send` resolved, because `send` waits for the relay to accept its
+// message.
 //
-// The second source is the publishers. Each message contains the id of its publisher's previous
-// reliable message, so we can detect a gap even if the edge withholds a message. We give the relay
-// and the neighbours some time to fill a gap before we report it.
+// The second source is the publishers. Each message names its predecessor, so we can detect a gap
+// even if the edge withholds a message. We give the relay and the neighbours some time to fill a
+// gap before we report it.
 //
-// A time with `edge` in its name is on the edge's clock, and all others are on the local clock. The
-// *welcome* is the relay's first frame on each socket, and *neighbours* are the subscribers to
-// which we have direct links.
+// A time with `edge` in its name is on the edge's clock, and all others are on the local clock.
 
+import { LONG_AGO, NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
-import { LossReports } from './loss-reports.ts'
-import { ReplayCursor } from './replay-cursor.ts'
+import { CLOCK_ERROR_MS } from './limits.ts'
 import { type Emit, RELAY } from './types.ts'
 
 /**
@@ -37,10 +35,14 @@ const MISSING_IDS_MAX = 2_000
  */
 const TIMESTAMP_LEAD_MS = 1_000
 
+/** Minimum interval between events while a cause of loss, such as a slow connection, persists. */
+const MISSED_EVERY_MS = 5_000
+
 export class Continuity {
   readonly #emit: Emit
-  /** Spaces out the `missed` events. */
-  readonly #reports = new LossReports()
+  /** When the next `missed` event is due, and the earliest time at which it is allowed. */
+  #reportAtMs = NEVER
+  #mayReportAtMs = Number.NEGATIVE_INFINITY
   /** Undefined until the first welcome. */
   #cursor: ReplayCursor | undefined
   #relayState: 'interrupted' | 'replaying' | 'live' = 'interrupted'
@@ -65,12 +67,12 @@ export class Continuity {
 
   get wakeAtMs(): number {
     if (this.#missing.size === 0) {
-      return this.#reports.dueAtMs
+      return this.#reportAtMs
     }
 
     const oldestGapAtMs = this.#missing.values().next().value as number
 
-    return Math.min(this.#reports.dueAtMs, this.#giveUpAtMs(oldestGapAtMs))
+    return Math.min(this.#reportAtMs, this.#giveUpAtMs(oldestGapAtMs))
   }
 
   /** Returns when we stop waiting for a message that has been missing since `gapAtMs`. */
@@ -185,7 +187,7 @@ export class Continuity {
       this.#cursor?.skipOutage()
     }
 
-    this.#reports.schedule(nowMs)
+    this.#reportAtMs = Math.min(this.#reportAtMs, Math.max(nowMs, this.#mayReportAtMs))
   }
 
   /** Emits `missed` if a report is due, or a missing message has not arrived in time. */
@@ -196,7 +198,73 @@ export class Continuity {
 
     // One `missed` event covers every loss that is known so far.
     this.#missing.clear()
-    this.#reports.onReported(nowMs)
+    this.#reportAtMs = NEVER
+    this.#mayReportAtMs = nowMs + MISSED_EVERY_MS
     this.#emit({ kind: 'missed' })
+  }
+}
+
+/**
+ * Tracks from which time we must ask for a replay after a reconnect. A socket delivers in order, so
+ * each message or pong proves that we have received everything that the relay wrote before it. All
+ * times are on the edge's clock.
+ */
+class ReplayCursor {
+  #expectedSinceMs: number
+  #latestWelcomeMs: number
+  /** We have received everything that the relay wrote up to this time. */
+  #receivedUpToMs: number
+  /**
+   * When we sent the last ping that the relay has answered. This is only our estimate of the edge's
+   * time, so it counts towards `#receivedUpToMs` only once the next welcome has corrected it.
+   */
+  #answeredPingMs = LONG_AGO
+
+  constructor(firstWelcomeMs: number) {
+    this.#expectedSinceMs = firstWelcomeMs
+    this.#latestWelcomeMs = firstWelcomeMs
+    this.#receivedUpToMs = firstWelcomeMs
+  }
+
+  /** Earlier messages predate the subscription, or their loss has already been reported. */
+  get expectedSinceMs(): number {
+    return this.#expectedSinceMs
+  }
+
+  /** The time from which to request a replay. */
+  get replayFromMs(): number {
+    // The margin allows for reconnecting to a different relay object, which may have received a
+    // message earlier than the previous object did.
+    return Math.floor(Math.max(this.#expectedSinceMs, this.#receivedUpToMs - CLOCK_ERROR_MS))
+  }
+
+  recordMessage(sentAtMs: number): void {
+    this.#receivedUpToMs = Math.max(this.#receivedUpToMs, sentAtMs)
+  }
+
+  recordPong(pingedAtMs: number): void {
+    this.#answeredPingMs = pingedAtMs
+  }
+
+  /** `clockAdjustmentMs` is negative if the welcome has set our estimate of the clock back. */
+  onReconnected(welcomeMs: number, clockAdjustmentMs: number): void {
+    // We timed the ping with the old estimate. If that was ahead, so is the ping's time.
+    const aheadByMs = Math.max(0, -clockAdjustmentMs)
+    this.#receivedUpToMs = Math.max(this.#receivedUpToMs, this.#answeredPingMs - aheadByMs)
+    this.#answeredPingMs = LONG_AGO
+    this.#latestWelcomeMs = welcomeMs
+  }
+
+  /**
+   * The replay has brought us up to the welcome. That time comes from the relay itself, so it
+   * replaces our estimate even if the estimate is later.
+   */
+  onReplayEnded(): void {
+    this.#receivedUpToMs = this.#latestWelcomeMs
+  }
+
+  /** Stops expecting the messages from before the latest welcome. */
+  skipOutage(): void {
+    this.#expectedSinceMs = this.#latestWelcomeMs
   }
 }

@@ -1,6 +1,5 @@
-// A subscriber's estimate of the edge's clock, on which all messages are timestamped. The relay
-// states its time in the *welcome*, its first frame on each socket. Parameters named `nowMs` are on
-// the host's monotonic clock.
+// A subscriber's estimate of the edge's clock, on which all messages are timestamped. Each welcome
+// states the edge's time. Parameters named `nowMs` are on the host's monotonic clock.
 
 import { NEVER } from '../../core/base/units.ts'
 import { messageTimeMs } from '../message.ts'

@@ -1,7 +1,4 @@
 // The settings of gossip between subscribers, and the limits that the gossip modules share.
-//
-// A topic's messages normally come from its *relay*, a Durable Object. Gossip lets a subscriber
-// fetch lost ones from its *neighbours*, the subscribers to which it has direct links.
 
 import type { Rate } from '../../core/base/token-bucket.ts'
 import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'

@@ -1,21 +1,20 @@
-// Holds the messages that this subscriber publishes until the *relay* (the Durable Object that
-// distributes the topic) has accepted them. Only the relay can accept a message, because only the
-// relay knows every subscriber and can notify each of them of a loss. A receipt from neighbours
-// would be worthless if they all left before reaching the relay.
+// Holds the messages that this subscriber publishes until the relay has accepted them. Only the
+// relay can accept a message, because only the relay knows every subscriber and can notify each of
+// them of a loss. A receipt from neighbours would be worthless if they all left before reaching the
+// relay.
 //
-// Direct links to other subscribers, our neighbours, speed up delivery, and keep it working without
-// the relay. In a small topic, we send each message to all neighbours at once. To *flood* a message
-// is to also ask them to forward it. In a topic of any size, we flood a message if:
+// Direct links speed up delivery, and keep it working without the relay. In a small topic, we send
+// each message to all neighbours at once. In a topic of any size, we flood a message if:
 // - it is critical,
 // - the relay is disconnected, or does not accept it in time, or
-// - no *echo* arrives. That is a neighbour's announcement of our own message, which shows that the
-//   relay has distributed it.
+// - no echo arrives.
 //
 // A reliable message has an entry here. The entry waits for the relay's acceptance, then for an
 // echo, and then stays until it expires, in case we have to resend the message after reconnecting.
 
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
-import type { TopicFrame } from '../frames.ts'
+import { idFrames, type TopicFrame } from '../frames.ts'
 import {
   isRelayable,
   messageCost,
@@ -23,27 +22,17 @@ import {
   RELAYED_AGE_MAX_MS,
   SMALL_TOPIC_BELOW,
 } from '../limits.ts'
-import { type Certificate, messageTimeMs, type TopicMessage } from '../message.ts'
-import type { Forwarder } from './forwarder.ts'
+import { messageTimeMs, type TopicMessage } from '../message.ts'
+import type { Certificates } from './certificates.ts'
 import type { GossipSettings } from './limits.ts'
-import type { Neighbour } from './neighbour.ts'
+import type { Mesh } from './mesh.ts'
 import { type Emit, RELAY } from './types.ts'
-import { UnreliablePacer } from './unreliable-pacer.ts'
 
 /**
  * A relay that restarts may lose its most recent messages, so after reconnecting, a publisher
  * resends even accepted messages if they are younger than this.
  */
 const RESEND_WINDOW_MS = 5_000
-
-interface OutboxPorts {
-  readonly settings: GossipSettings
-  readonly neighbours: ReadonlyMap<string, Neighbour>
-  readonly emit: Emit
-  readonly forwarder: Forwarder
-  getCertificate(certificateId: string): Certificate | undefined
-  edgeTime(nowMs: number): number
-}
 
 interface OutboxEntry {
   readonly message: TopicMessage
@@ -58,12 +47,14 @@ interface OutboxEntry {
 }
 
 export class PublisherOutbox {
-  readonly #ports: OutboxPorts
+  readonly #settings: GossipSettings
+  readonly #mesh: Mesh
+  readonly #certificates: Certificates
+  readonly #emit: Emit
   readonly #entries = new Map<string, OutboxEntry>()
   /** The earliest `checkAtMs` of any entry. */
   #nextCheckAtMs = NEVER
   readonly #pacer = new UnreliablePacer()
-  #isRelayConnected = false
   /** The number of subscribers, as the relay last counted them. */
   #topicSize = 0
   /** The id of the certificate that we have sent on this socket. */
@@ -72,17 +63,19 @@ export class PublisherOutbox {
   #acceptedCertificateId: string | undefined
   /** When we last answered the relay's request for our certificate. */
   #certificateResentAtMs = 0
+  /** By message id, how many confirmations it needs, and the peers that have confirmed it. */
+  readonly #unconfirmed = new Map<string, { readonly needed: number; peers: Set<string> }>()
+  #askNeighboursAtMs = NEVER
 
-  constructor(ports: OutboxPorts) {
-    this.#ports = ports
+  constructor(settings: GossipSettings, mesh: Mesh, certificates: Certificates, emit: Emit) {
+    this.#settings = settings
+    this.#mesh = mesh
+    this.#certificates = certificates
+    this.#emit = emit
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#nextCheckAtMs, this.#pacer.wakeAtMs)
-  }
-
-  get isRelayConnected(): boolean {
-    return this.#isRelayConnected
+    return Math.min(this.#nextCheckAtMs, this.#pacer.wakeAtMs, this.#askNeighboursAtMs)
   }
 
   /** The ids of the certificates of the messages that we may have to send again. */
@@ -101,7 +94,7 @@ export class PublisherOutbox {
 
     this.#pacer.offer(message)
     this.#sendUnreliable(nowMs)
-    this.#ports.emit({ kind: 'accepted', id: message.id })
+    this.#emit({ kind: 'accepted', id: message.id })
   }
 
   #sendUnreliable(nowMs: number): void {
@@ -124,12 +117,12 @@ export class PublisherOutbox {
 
     if (message.isReliable) {
       this.#entries.set(message.id, entry)
-      this.#scheduleCheck(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+      this.#scheduleCheck(entry, nowMs + this.#settings.relayTimeoutMs)
     }
 
     this.#sendToRelay([message])
 
-    if (!this.#isRelayConnected || message.priority === 'critical') {
+    if (!this.#mesh.isRelayConnected || message.priority === 'critical') {
       return this.#flood(entry)
     }
 
@@ -154,6 +147,8 @@ export class PublisherOutbox {
 
   /** Stops resending a message whose sender has given up. An accepted message stays. */
   cancel(id: string): void {
+    this.#unconfirmed.delete(id)
+
     if (this.#entries.get(id)?.acceptance === 'none') {
       this.#entries.delete(id)
     }
@@ -164,7 +159,6 @@ export class PublisherOutbox {
   }
 
   onRelayConnected(): void {
-    this.#isRelayConnected = true
     this.#sendToRelay(this.#messagesToResend())
   }
 
@@ -172,7 +166,6 @@ export class PublisherOutbox {
    * Floods the messages that the relay may not have distributed. All are resent after reconnecting.
    */
   onRelayLost(): void {
-    this.#isRelayConnected = false
     this.#certificateIdSentToRelay = undefined
     this.#certificateResentAtMs = 0
 
@@ -197,19 +190,20 @@ export class PublisherOutbox {
     }
 
     if (entry.acceptance === 'none') {
-      this.#ports.emit({ kind: 'accepted', id })
+      this.#emit({ kind: 'accepted', id })
     }
 
     entry.acceptance = 'on this socket'
     this.#acceptedCertificateId = entry.message.certificateId
-    this.#ports.forwarder.pushOwnWhereWanted(entry.message)
-    this.#scheduleCheck(entry, nowMs + this.#ports.settings.echoTimeoutMs)
+    this.#mesh.pushOwnWhereWanted(entry.message)
+    this.#scheduleCheck(entry, nowMs + this.#settings.echoTimeoutMs)
   }
 
   /** Handles the relay's refusal. A stale message is signed again, and any other fails. */
   onRefused(
     { id, reason, retryAfterMs }: Extract<TopicFrame, { kind: 'refused' }>,
     nowMs: number,
+    edgeMs: number,
   ): void {
     if (reason === 'rate-limited') {
       this.#pacer.recordRefusal(id, nowMs)
@@ -227,18 +221,17 @@ export class PublisherOutbox {
     if (reason !== 'stale') {
       // Losing the relay floods every unaccepted message, so this covers an earlier socket too.
       const mayHaveArrived = entry.wasSentToNeighbours
-      this.#ports.emit({ kind: 'refused', id, reason, retryAfterMs, mayHaveArrived })
+      this.#emit({ kind: 'refused', id, reason, retryAfterMs, mayHaveArrived })
       return
     }
 
     // The relay has refused the timestamp. If it looks valid to us, our estimate of the edge's
     // clock must be wrong, and reconnecting corrects that.
-    const edgeMs = this.#ports.edgeTime(nowMs)
     if (isRelayable(messageTimeMs(id, edgeMs), edgeMs)) {
-      this.#ports.emit({ kind: 'reconnect' })
+      this.#emit({ kind: 'reconnect' })
     }
 
-    this.#ports.emit({ kind: 'signAgain', id })
+    this.#emit({ kind: 'signAgain', id })
   }
 
   /**
@@ -247,7 +240,7 @@ export class PublisherOutbox {
    * unaccepted messages with the certificate.
    */
   resendCertificate(nowMs: number): void {
-    if (nowMs < this.#certificateResentAtMs + this.#ports.settings.relayTimeoutMs) {
+    if (nowMs < this.#certificateResentAtMs + this.#settings.relayTimeoutMs) {
       return
     }
 
@@ -266,7 +259,11 @@ export class PublisherOutbox {
 
   wake(nowMs: number): void {
     this.#sendUnreliable(nowMs)
+    this.#checkEntries(nowMs)
+    this.#askForConfirmations(nowMs)
+  }
 
+  #checkEntries(nowMs: number): void {
     if (nowMs < this.#nextCheckAtMs) {
       return
     }
@@ -296,7 +293,7 @@ export class PublisherOutbox {
 
     // The relay would no longer accept this timestamp, so the message must be signed again.
     if (entry.acceptance === 'none') {
-      this.#ports.emit({ kind: 'signAgain', id })
+      this.#emit({ kind: 'signAgain', id })
     }
   }
 
@@ -304,7 +301,7 @@ export class PublisherOutbox {
     const isAcceptanceMissing = entry.acceptance !== 'on this socket'
 
     // We can expect an echo only if some neighbour forwards the messages of others.
-    const expectsEcho = [...this.#ports.neighbours.values()].some(({ isForwarder }) => isForwarder)
+    const expectsEcho = [...this.#mesh.neighbours.values()].some(({ mode }) => mode?.isForwarder)
     const isEchoMissing = expectsEcho && !entry.isEchoed
 
     if (isAcceptanceMissing || isEchoMissing) {
@@ -314,7 +311,7 @@ export class PublisherOutbox {
 
   /** Sends the messages, each preceded by its certificate unless this socket already has it. */
   #sendToRelay(messages: readonly TopicMessage[]): void {
-    if (!this.#isRelayConnected || messages.length === 0) {
+    if (!this.#mesh.isRelayConnected || messages.length === 0) {
       return
     }
 
@@ -323,7 +320,7 @@ export class PublisherOutbox {
       const isCertificateSent = message.certificateId === this.#certificateIdSentToRelay
       const certificate = isCertificateSent
         ? undefined
-        : this.#ports.getCertificate(message.certificateId)
+        : this.#certificates.get(message.certificateId)
       if (certificate !== undefined) {
         frames.push({ kind: 'certificate', certificate })
       }
@@ -332,7 +329,7 @@ export class PublisherOutbox {
       frames.push({ kind: 'message', message })
     }
 
-    this.#ports.emit({ kind: 'send', to: RELAY, frames })
+    this.#emit({ kind: 'send', to: RELAY, frames })
   }
 
   /**
@@ -372,11 +369,137 @@ export class PublisherOutbox {
     }
 
     entry.wasSentToNeighbours = true
-    this.#ports.forwarder.pushOwnToAll(entry.message, kind)
+    this.#mesh.pushOwnToAll(entry.message, kind)
   }
 
   #scheduleCheck(entry: OutboxEntry, checkAtMs: number): void {
     entry.checkAtMs = checkAtMs
     this.#nextCheckAtMs = Math.min(this.#nextCheckAtMs, checkAtMs)
+  }
+
+  // ---- the option `confirmations` ---------------------------------------------------------------
+
+  /**
+   * Starts to ask our neighbours whether they have a message. Their announcements would not do: a
+   * subscriber does not announce a message to the neighbour that it came from, and devices such as
+   * phones announce nothing. The question also serves as an announcement, so a neighbour that lacks
+   * the message fetches it from us.
+   */
+  collectConfirmations(id: string, needed: number, nowMs: number): void {
+    this.#unconfirmed.set(id, { needed, peers: new Set() })
+    this.#askNeighboursAtMs = Math.min(this.#askNeighboursAtMs, nowMs)
+  }
+
+  /** Records that a peer has the message. Several tabs of one peer count once. */
+  recordConfirmation(id: string, peer: string): void {
+    const entry = this.#unconfirmed.get(id)
+    if (entry === undefined || entry.peers.has(peer)) {
+      return
+    }
+
+    entry.peers.add(peer)
+
+    const count = entry.peers.size
+    if (count === entry.needed) {
+      this.#unconfirmed.delete(id)
+    }
+
+    this.#emit({ kind: 'confirmed', id, count })
+  }
+
+  /** Asks each neighbour about the messages that it has not confirmed, once per `wantMs`. */
+  #askForConfirmations(nowMs: number): void {
+    if (nowMs < this.#askNeighboursAtMs) {
+      return
+    }
+
+    const unconfirmed = [...this.#unconfirmed]
+    this.#askNeighboursAtMs = unconfirmed.length === 0 ? NEVER : nowMs + this.#settings.wantMs
+
+    for (const [to, { peer }] of this.#mesh.neighbours) {
+      const ids = unconfirmed.filter(([, { peers }]) => !peers.has(peer)).map(([id]) => id)
+      for (const frame of idFrames('confirm', ids)) {
+        this.#mesh.send(to, frame)
+      }
+    }
+  }
+}
+
+// ---- pacing unreliable messages -----------------------------------------------------------------
+
+/**
+ * The rate recovers quadratically: its square root grows by this much per second. Linear growth
+ * would make a large audience overshoot the limit, and with exponential growth a slow publisher
+ * would never catch up.
+ */
+const ROOT_GROWTH_PER_SECOND = 0.05
+/** However busy the topic is, we send a message at least this often. */
+const PAUSE_MAX_MS = 10_000
+const PER_SECOND_MIN = 1_000 / PAUSE_MAX_MS
+
+/**
+ * When a topic is at its rate limit, its relay refuses unreliable messages first, but each refusal
+ * still costs a billed request. So each refusal halves our rate, which then grows back. A faster
+ * publisher is refused more often, so all publishers tend towards the same rate. Only the newest
+ * message waits for its turn, so that the last position of a cursor is still sent.
+ */
+class UnreliablePacer {
+  /** The rate that the last refusal left us with. Undefined until there has been one. */
+  #reduced: { readonly perSecond: number; readonly atMs: number } | undefined
+  /**
+   * The ids sent since the rate was last reduced, up to one burst of them. Only their refusal
+   * reduces the rate again, because earlier messages say nothing about the new rate.
+   */
+  readonly #sentAtThisRate = new BoundedMap<string, true>(PUBLISH_RATE.burst)
+  #pausedUntilMs = 0
+  #waiting: TopicMessage | undefined
+
+  get wakeAtMs(): number {
+    return this.#waiting === undefined ? NEVER : this.#pausedUntilMs
+  }
+
+  /** Replaces the message that is waiting, if there is one. */
+  offer(message: TopicMessage): void {
+    this.#waiting = message
+  }
+
+  /** Returns the waiting message if it may be sent now. */
+  takeDue(nowMs: number): TopicMessage | undefined {
+    const message = this.#waiting
+    if (message === undefined || nowMs < this.#pausedUntilMs) {
+      return undefined
+    }
+
+    this.#waiting = undefined
+    this.#sentAtThisRate.set(message.id, true)
+
+    const perSecond = this.#perSecond(nowMs)
+    if (perSecond < PUBLISH_RATE.perSecond) {
+      this.#pausedUntilMs =
+        nowMs + Math.min(PAUSE_MAX_MS, (1_000 * messageCost(message)) / perSecond)
+    }
+
+    return message
+  }
+
+  /** Records that the relay refused a message because of the topic's rate limit. */
+  recordRefusal(id: string, nowMs: number): void {
+    if (!this.#sentAtThisRate.has(id)) {
+      return
+    }
+
+    const perSecond = Math.max(this.#perSecond(nowMs) / 2, PER_SECOND_MIN)
+    this.#reduced = { perSecond, atMs: nowMs }
+    this.#sentAtThisRate.clear()
+  }
+
+  #perSecond(nowMs: number): number {
+    if (this.#reduced === undefined) {
+      return PUBLISH_RATE.perSecond
+    }
+
+    const seconds = (nowMs - this.#reduced.atMs) / 1_000
+    const root = Math.sqrt(this.#reduced.perSecond) + ROOT_GROWTH_PER_SECOND * seconds
+    return Math.min(PUBLISH_RATE.perSecond, root ** 2)
   }
 }

@@ -1,13 +1,15 @@
-// The inputs and effects of the gossip machine, which runs in each subscriber of a topic. It
-// receives messages from the *relay*, a Durable Object, and repairs losses with its *neighbours*,
-// the subscribers to which it has direct links.
-//
-// The *host* is the code that runs the machine and performs its effects. Times are on the host's
-// monotonic clock. An `id` is always the id of a message (`TopicMessage.id`).
+// The inputs and effects of the gossip machine, which runs in each subscriber of a topic. Times are
+// on the host's monotonic clock. An `id` is always the id of a message (`TopicMessage.id`).
 
+import type { Random } from '../../core/base/machine-interface.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
-import type { Certificate, TopicMessage } from '../message.ts'
-import type { Permit } from '../permit.ts'
+import type { Certificate, Permit, TopicMessage } from '../message.ts'
+import type { GossipSettings } from './limits.ts'
+
+export interface GossipOptions {
+  readonly settings: GossipSettings
+  readonly random: Random
+}
 
 /**
  * Identifies the relay as a source or destination. Neighbours are identified by their connection
@@ -64,8 +66,8 @@ export type GossipInput =
   /** The client has switched to another edge. */
   | { readonly kind: 'edgeSwitched' }
   /**
-   * Reports whether we are a *forwarder*, which passes on the messages of others. Peers with
-   * limited resources, such as phones, are not.
+   * Reports whether we pass on the messages of others. Peers with limited resources, such as
+   * phones, do not.
    */
   | { readonly kind: 'forwardingChanged'; readonly isForwarder: boolean }
   /** Sends a message that the host has signed. */

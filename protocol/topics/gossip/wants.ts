@@ -1,9 +1,6 @@
-// Tracks the messages and certificates that our *neighbours* (the subscribers of a topic to which
-// we have direct links) have announced, and that we still lack. It requests each from one neighbour
-// at a time, and reports which neighbours deliver what they announced.
-//
-// A *certificate* is the short-lived record with which a peer's messages are verified. An `id` here
-// is the id of either a message or a certificate, in hex.
+// Tracks the messages and certificates that our neighbours have announced, and that we still lack.
+// It requests each from one neighbour at a time, and reports which neighbours deliver what they
+// announced. An `id` here is that of either a message or a certificate, in hex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'

@@ -1,7 +1,5 @@
-// Decides whether a relay object (a Durable Object that distributes a topic) accepts what its
-// subscribers send. These checks are cheap, so they run before any signature is verified.
-//
-// A *certificate* is the short-lived record with which a peer's messages are verified.
+// Decides whether a relay object accepts what its subscribers send. These checks are cheap, so they
+// run before any signature is verified.
 
 import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { FairRate } from '../fair-rate.ts'

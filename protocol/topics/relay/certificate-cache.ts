@@ -1,5 +1,4 @@
-// The certificates that a relay object has verified. A *certificate* is the short-lived record with
-// which a peer's messages are verified.
+// The certificates that a relay object has verified.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'

@@ -1,13 +1,9 @@
-// The state machine of one Durable Object that distributes a topic's messages
-// (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to the other nodes of
-// the topic's tree (see tree.ts), and writes them to its subscribers' sockets. The object is the
-// machine's *host*: it dispatches the inputs, and performs the effects that `receive` returns.
-// The frames that subscribers send are handled in subscriber-frames.ts.
+// The state machine of one relay object, hosted by durable-objects/topics/topic-relay.ts. It admits
+// messages, forwards them to the other nodes of the topic's tree, and writes them to its
+// subscribers' sockets.
 //
-// A *certificate* is the short-lived record with which a peer's messages are verified. When the
-// object hibernates, it loses everything except one stored row, which holds its place in the tree,
-// and the attachment that Cloudflare keeps with each socket. The log of recent messages is
-// therefore saved in one socket's attachment.
+// When the object hibernates, it loses everything except one stored row, which holds its place in
+// the tree, and the attachment that Cloudflare keeps with each socket.
 //
 // Rules
 // 1. An object forwards a message once, and only after this object or another has verified its
@@ -19,30 +15,35 @@
 // 5. A subscriber either receives every reliable message, or receives a `missed` frame. That frame
 //    is sent when a replay does not cover the subscriber's absence, when the subscriber reads too
 //    slowly, and when a call between objects has failed.
-// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree.
-//    crash-detector.ts explains how it notices one.
+// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. While
+//    a crash could lose any, the object is *active*, and its row says so. Hibernation keeps an
+//    object's sockets, and a crash closes them. An object that starts with such a row but without
+//    sockets has therefore crashed, unless it was woken by the closing of its last socket.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { ROOT } from '../address.ts'
-import type { Certificate, TopicMessage } from '../message.ts'
+import type { TopicFrame } from '../frames.ts'
+import { CERTIFICATE_LIFETIME_MS, groupCount, SMALL_TOPIC_BELOW } from '../limits.ts'
+import { CERTIFICATE_BYTES, type Certificate, type TopicMessage } from '../message.ts'
 import { Admission } from './admission.ts'
-import { Batcher } from './batcher.ts'
 import { CertificateCache } from './certificate-cache.ts'
-import { CrashDetector } from './crash-detector.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
-import { Placement, type PlacementRequest } from './placement.ts'
-import { type LogSnapshot, ReplayLog } from './replay-log.ts'
-import { SavedLog } from './saved-log.ts'
-import { SubscriberFrames } from './subscriber-frames.ts'
+import { ReplayLog, SavedLog } from './replay-log.ts'
 import { Subscribers } from './subscribers.ts'
-import { type StoredTree, type Tally, Tree } from './tree.ts'
-import { TreeRow } from './tree-row.ts'
+import {
+  hasDrifted,
+  type PlacementRequest,
+  type Redirect,
+  type StoredTree,
+  type Tally,
+  Tree,
+} from './tree.ts'
 import type {
   CachedCertificate,
+  LogSnapshot,
   Origin,
   QueuedMessage,
-  Redirect,
   RelayAttachment,
   RelayCall,
   RelayEffect,
@@ -50,7 +51,16 @@ import type {
   Subscriber,
 } from './types.ts'
 
+/** A busy object extends its batching pause by this much for each call to another object. */
+const CALL_PAUSE_MS = 1
+/**
+ * A certificate younger than this is pushed to all subscribers before its first message. Older
+ * certificates are sent on request.
+ */
+const NEW_CERTIFICATE_MS = 10_000
+
 type JoinInput<Socket> = Extract<RelayInput<Socket>, { kind: 'join' }>
+type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
 
 export interface RelayOptions<Socket> {
   readonly node: string
@@ -65,18 +75,23 @@ export interface RelayOptions<Socket> {
 
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
-  readonly #treeRow: TreeRow
-  readonly #placement: Placement<Socket>
+  readonly #settings: RelaySettings
   readonly #subscribers: Subscribers<Socket>
-  readonly #subscriberFrames: SubscriberFrames<Socket>
   readonly #admission: Admission
-  readonly #batcher: Batcher
   readonly #certificates = new CertificateCache()
   /** Recent messages, for subscribers that reconnect. */
   readonly #log = new ReplayLog()
   readonly #savedLog: SavedLog<Socket>
   readonly #calls: OutgoingCalls
-  readonly #crashDetector: CrashDetector
+  /** The verified messages that wait for the next flush. */
+  #queue: QueuedMessage[] = []
+  /** Until this time, new messages wait, so that they share one write. */
+  #pausedUntilMs = 0
+  /** The topic's size as we last announced it to our subscribers. */
+  #announcedSize: number | undefined
+  #isActive: boolean
+  /** True if the object started active but without sockets, and has had no input since. */
+  #mayHaveCrashed: boolean
   /**
    * True if the last input asked the host to verify a message. `needsAlarm` counts that message
    * already, so that the alarm is stored before the publisher receives its acknowledgement.
@@ -84,13 +99,16 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #isVerifying = false
   #messageCount = 0
   #effects: RelayEffect<Socket>[] = []
+  readonly #emit = (effect: RelayEffect<Socket>): void => {
+    this.#effects.push(effect)
+  }
 
   constructor(options: RelayOptions<Socket>) {
     const { node, nowMs, settings, unreadBytes, attachments = [], stored } = options
-    const emit = (effect: RelayEffect<Socket>) => this.#effects.push(effect)
+    const emit = this.#emit
 
+    this.#settings = settings
     this.#admission = new Admission(settings, this.#certificates, this.#log)
-    this.#batcher = new Batcher(settings)
     this.#subscribers = new Subscribers({
       unreadBytes,
       emit,
@@ -105,38 +123,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#savedLog.restore(socket, attachment)
     }
 
-    this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
-    this.#treeRow = new TreeRow(stored)
-    this.#calls = new OutgoingCalls({
-      tree: this.tree,
-      log: this.#log,
-      certificates: this.#certificates,
-      emit: (to, call) => this.#effects.push({ kind: 'call', to, call }),
-    })
+    this.tree = new Tree(node, this.subscribers.size, settings, stored)
+    this.#calls = new OutgoingCalls(this.tree, this.#log, this.#certificates, (to, call) =>
+      emit({ kind: 'call', to, call }),
+    )
 
-    this.#placement = new Placement({
-      tree: this.tree,
-      settings,
-      subscribers: this.#subscribers,
-      onNewChild: (child) => this.#calls.addNewChild(child),
-      onNewRegion: (region) => this.#disconnectSubscribers(region),
-    })
-
-    this.#subscriberFrames = new SubscriberFrames<Socket>({
-      tree: this.tree,
-      subscribers: this.#subscribers,
-      admission: this.#admission,
-      certificates: this.#certificates,
-      log: this.#log,
-      savedLog: this.#savedLog,
-      emit,
-    })
-
-    this.#crashDetector = new CrashDetector({
-      wasActive: stored?.isActive ?? false,
-      hasSockets: this.subscribers.size > 0,
-    })
-
+    this.#isActive = stored?.isActive ?? false
+    this.#mayHaveCrashed = this.#isActive && this.subscribers.size === 0
     this.#updateLogCompleteness(nowMs)
   }
 
@@ -145,11 +138,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * that restarts the object, because there is no guarantee that a subscriber will reconnect to it.
    */
   get needsAlarm(): boolean {
-    const hasMessages = this.#isVerifying || this.#batcher.hasMessages
+    const hasMessages = this.#isVerifying || this.#queue.length > 0
     const isNeededByOthers = hasMessages && this.tree.hasOtherObjects
     const hasUnfinishedCalls = this.#calls.hasPendingReliableCalls || this.#calls.hasLossNotices
 
-    return this.#crashDetector.isActive && (isNeededByOthers || hasUnfinishedCalls)
+    return this.#isActive && (isNeededByOthers || hasUnfinishedCalls)
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -162,7 +155,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   get wakeAtMs(): number | undefined {
-    return this.#batcher.hasMessages ? this.#batcher.pausedUntilMs : this.#calls.wakeAtMs
+    return this.#queue.length > 0 ? this.#pausedUntilMs : this.#calls.wakeAtMs
   }
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
@@ -170,11 +163,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     // Only the first input after a start can reveal a crash. A crash closes all sockets, so if that
     // input is the closing of a socket, the object was only hibernating.
-    const hasCrashed = this.#crashDetector.detectCrash({ isSocketClosing: input.kind === 'leave' })
-    if (hasCrashed) {
+    if (this.#mayHaveCrashed && input.kind !== 'leave') {
       this.#reportLoss(undefined, nowMs)
     }
 
+    this.#mayHaveCrashed = false
     this.#handle(input, nowMs)
 
     if (this.#shouldFlush(input, nowMs)) {
@@ -208,10 +201,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#onLeave(input.socket, input.attachment, nowMs)
 
       case 'frame':
-        return this.#subscriberFrames.onFrame(input, nowMs)
+        return this.#onFrame(input, nowMs)
 
       case 'certificateVerified':
-        return this.#subscriberFrames.acceptCertificate(input.socket, input.certificate)
+        return this.#acceptCertificate(input.socket, input.certificate)
 
       case 'messageVerified':
         return this.#enqueueVerified(input.message, input.certificate, nowMs)
@@ -231,7 +224,18 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * expects it. Dispatch `wake` after a redirect, so that the other node is told.
    */
   placeSubscriber(request: PlacementRequest, nowMs: number): Redirect | undefined {
-    return this.#placement.place(request, nowMs)
+    const placement = this.tree.placeSubscriber(request, this.#subscribers, nowMs)
+
+    // Our own subscribers from that region move to its new object.
+    if (placement?.isNewRegion) {
+      this.#disconnectSubscribers(placement.redirect.node)
+    }
+
+    if (placement?.isFirstInChild) {
+      this.#calls.addNewChild(placement.redirect.node)
+    }
+
+    return placement?.redirect
   }
 
   #onJoin({ socket, subscriber, outside }: JoinInput<Socket>): void {
@@ -244,7 +248,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#subscribers.write(socket, [{ kind: 'size', size: this.tree.topicSize }])
-    this.#subscriberFrames.sendGroups(socket, subscriber)
+    this.#sendGroups(socket, subscriber)
   }
 
   /**
@@ -271,6 +275,117 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #updateTreeSize(): void {
     this.tree.setLocalSize(this.subscribers.size)
+  }
+
+  // ---- frames from subscribers ------------------------------------------------------------------
+
+  /** Charges a subscriber's frame to the socket's rate limit, and handles it. */
+  #onFrame({ socket, frame, maySend }: FrameInput<Socket>, nowMs: number): void {
+    const subscriber = this.subscribers.get(socket)
+    if (subscriber === undefined) {
+      return
+    }
+
+    if (!this.#admission.tryChargeFrame(subscriber, frame, nowMs)) {
+      return this.#subscribers.remove(socket, 'flooding')
+    }
+
+    switch (frame.kind) {
+      case 'message': {
+        const { message } = frame
+        const decision = this.#admission.decide({ subscriber, message, maySend }, nowMs)
+        if (decision.kind === 'reply') {
+          return this.#subscribers.write(socket, [decision.frame])
+        }
+
+        const { certificate } = decision
+        return this.#emit({ kind: 'verifyMessage', socket, certificate, message })
+      }
+
+      case 'certificate':
+        return this.#onCertificate(socket, frame.certificate, { maySend })
+
+      case 'wantCertificate': {
+        const certificate = this.#certificates.get(frame.certificateId)?.certificate
+        if (certificate !== undefined) {
+          this.#subscribers.write(socket, [{ kind: 'certificate', certificate }])
+        }
+        return
+      }
+
+      case 'wantGroups':
+        return this.#sendGroups(socket, subscriber)
+
+      case 'resume':
+        return this.#replay(socket, frame.sinceMs, nowMs)
+
+      case 'sweep':
+        return // The host looks for silent sockets before it dispatches any frame.
+
+      default:
+        return this.#subscribers.remove(socket, 'unexpected')
+    }
+  }
+
+  #onCertificate(
+    socket: Socket,
+    certificate: Certificate,
+    { maySend }: { maySend: boolean },
+  ): void {
+    // A read-only subscriber may submit a neighbour's certificate, but not its own.
+    const isOwn = certificate.peer === this.subscribers.get(socket)?.peer
+    if (isOwn && !maySend) {
+      return
+    }
+
+    if (this.#certificates.isVerified(certificate)) {
+      this.#acceptCertificate(socket, certificate)
+    } else {
+      this.#emit({ kind: 'verifyCertificate', socket, certificate })
+    }
+  }
+
+  /**
+   * Caches a verified certificate. If it is the subscriber's own, it is also saved on the socket.
+   */
+  #acceptCertificate(socket: Socket, certificate: Certificate): void {
+    this.#certificates.replace(certificate)
+
+    const subscriber = this.subscribers.get(socket)
+    if (subscriber?.peer !== certificate.peer) {
+      return
+    }
+
+    subscriber.certificate = certificate
+    this.#savedLog.saveSubscriber(socket, subscriber)
+
+    // An endorsement makes a certificate longer. We send it back, so that the publisher can present
+    // it to other peers that request it.
+    const isEndorsed = certificate.bytes.length > CERTIFICATE_BYTES
+    if (isEndorsed) {
+      this.#subscribers.write(socket, [{ kind: 'certificate', certificate }])
+    }
+  }
+
+  /** Asks the host to tell a subscriber in which groups it meets other subscribers. */
+  #sendGroups(socket: Socket, { peer }: Subscriber): void {
+    this.#emit({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.topicSize) })
+  }
+
+  /**
+   * Sends a subscriber what it has missed since `sinceMs`, followed by `missed` if the log has
+   * gaps.
+   */
+  #replay(socket: Socket, sinceMs: number, nowMs: number): void {
+    const frames = this.#log
+      .since(sinceMs, nowMs)
+      .map((message): TopicFrame => ({ kind: 'message', message }))
+
+    if (!this.#log.covers(sinceMs, nowMs)) {
+      frames.push({ kind: 'missed' })
+    }
+
+    this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
   }
 
   // ---- calls from other objects -----------------------------------------------------------------
@@ -300,9 +415,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     for (const message of call.messages) {
-      // A duplicate means that the caller timed out and retried.
+      // A duplicate means that the caller has timed out and retried. It retries only once, so from
+      // now on we must notice for ourselves if a crash loses its messages.
       if (this.#log.has(message.id)) {
-        this.#crashDetector.onRetriedCall()
+        this.#isActive = true
       }
 
       this.#admission.chargeForwarded(message, nowMs)
@@ -350,7 +466,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#savedLog.markOutdated()
     }
 
-    this.#batcher.add(queued)
+    this.#queue.push(queued)
     this.#messageCount++
   }
 
@@ -362,47 +478,83 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       return false
     }
 
-    const isPaused = this.#batcher.hasMessages && nowMs < this.#batcher.pausedUntilMs
+    const isPaused = this.#queue.length > 0 && nowMs < this.#pausedUntilMs
     return !isPaused
   }
 
   /** Sends the queued messages to other objects and to our subscribers, and starts a pause. */
   #flush(cause: RelayInput<Socket>, nowMs: number): void {
-    const batch = this.#batcher.takeBatch()
+    const batch = this.#queue
+    this.#queue = []
     this.#updateTreeSize()
 
     const calls = this.#calls.send(batch, cause, nowMs)
-    const frames = this.#batcher.buildFrames(batch, this.tree.topicSize, nowMs)
+    const frames = this.#buildFrames(batch, this.tree.topicSize, nowMs)
     if (frames.length > 0) {
       this.#subscribers.writeAll(frames)
     }
 
+    // The more sockets and objects a batch had to reach, the longer we collect the next one.
     const sockets = this.subscribers.size
     if (batch.length > 0 && sockets > 0) {
-      this.#batcher.pause({ sockets, calls }, nowMs)
+      const socketsMs = (sockets * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
+      this.#pausedUntilMs = nowMs + socketsMs + calls * CALL_PAUSE_MS
     }
+  }
+
+  /**
+   * Returns the frames to write to all subscribers: the messages, preceded by the topic's size and
+   * by new certificates where necessary. That size and those certificates then count as announced.
+   */
+  #buildFrames(batch: readonly QueuedMessage[], topicSize: number, nowMs: number): TopicFrame[] {
+    const frames: TopicFrame[] = []
+
+    if (this.#shouldAnnounceSize(topicSize, batch)) {
+      frames.push({ kind: 'size', size: topicSize })
+      this.#announcedSize = topicSize
+    }
+
+    for (const { message, cached } of batch) {
+      if (isCertificateNew(cached.certificate, nowMs) && !cached.isAnnounced) {
+        frames.push({ kind: 'certificate', certificate: cached.certificate })
+      }
+
+      cached.isAnnounced = true
+      frames.push({ kind: 'message', message })
+    }
+
+    return frames
+  }
+
+  #shouldAnnounceSize(topicSize: number, batch: readonly QueuedMessage[]): boolean {
+    // Any change is announced if we write to the sockets anyway, or if there are few of them.
+    if (batch.length > 0 || topicSize <= SMALL_TOPIC_BELOW) {
+      return topicSize !== this.#announcedSize
+    }
+
+    // Otherwise only a substantial change is worth a write to every socket.
+    return hasDrifted(topicSize, this.#announcedSize)
   }
 
   // ---- surviving hibernation and crashes --------------------------------------------------------
 
   /** Saves what the object needs after hibernation or a crash, if that has changed. */
   #persist(nowMs: number): void {
-    const { hasMessages } = this.#batcher
+    const hasMessages = this.#queue.length > 0
 
     // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
     if (!hasMessages) {
       this.#savedLog.saveIfOutdated(nowMs)
     }
 
-    this.#crashDetector.update({
-      hasSubscribers: this.subscribers.size > 0,
-      hasLossNotices: this.#calls.hasLossNotices,
-      isForwarding: hasMessages || this.#calls.hasPendingReliableCalls,
-    })
+    // Forwarding alone does not make us active: if we crash, the object that passed us the messages
+    // sees its call fail, and retries. But once active, we stay so until the forwarding is done.
+    const isForwarding = hasMessages || this.#calls.hasPendingReliableCalls
+    this.#isActive =
+      this.subscribers.size > 0 || this.#calls.hasLossNotices || (this.#isActive && isForwarding)
 
     // The row comes first among the effects, so that it is stored before anything is sent.
-    const row = this.tree.toRow({ isActive: this.#crashDetector.isActive })
-    const saveTree = this.#treeRow.update(row)
+    const saveTree = this.tree.updateRow({ isActive: this.#isActive })
     if (saveTree !== undefined) {
       this.#effects.unshift(saveTree)
     }
@@ -444,4 +596,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#calls.addLossNotice(node, nowMs)
     }
   }
+}
+
+function isCertificateNew(certificate: { readonly expiresAtMs: number }, nowMs: number): boolean {
+  const createdAtMs = certificate.expiresAtMs - CERTIFICATE_LIFETIME_MS
+  return nowMs - createdAtMs < NEW_CERTIFICATE_MS
 }

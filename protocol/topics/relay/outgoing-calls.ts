@@ -1,12 +1,8 @@
-// A large topic is served by a tree of Durable Objects, called *relay objects* (tree.ts). This file
-// makes one object's calls to the others, whenever its machine (machine.ts) flushes its queue. A
-// call carries any messages for the other object, and always the subscriber counts (a *tally*).
+// Makes one relay object's calls to the others, whenever its machine flushes its queue. A call
+// carries any messages for the other object, and always a tally.
 //
 // If a call with reliable messages fails, the subscribers behind that object have missed them. We
-// then keep trying to send it a *loss notice*, which makes it tell them so.
-//
-// The *replay log* holds recent messages, for subscribers that reconnect. `node` is an object's
-// name in the tree.
+// then keep trying to send it a loss notice, which makes it tell them so.
 
 import type { Certificate, TopicMessage } from '../message.ts'
 import type { CertificateCache } from './certificate-cache.ts'
@@ -17,16 +13,9 @@ import type { QueuedMessage, RelayCall, RelayInput } from './types.ts'
 /** Interval between attempts to notify another object that messages for it were lost. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 
-/** A call is *reliable* if it carries a loss notice or a reliable message. */
+/** A call is reliable if it carries a loss notice or a reliable message. */
 function isReliableCall({ hasLost, messages }: RelayCall): boolean {
   return hasLost || messages.some(({ isReliable }) => isReliable)
-}
-
-interface OutgoingCallsOptions {
-  readonly tree: Tree
-  readonly log: ReplayLog
-  readonly certificates: CertificateCache
-  readonly emit: (to: string, call: RelayCall) => void
 }
 
 export class OutgoingCalls {
@@ -40,7 +29,12 @@ export class OutgoingCalls {
   readonly #lossNotices = new Map<string, number>()
   #pendingReliableCalls = 0
 
-  constructor({ tree, log, certificates, emit }: OutgoingCallsOptions) {
+  constructor(
+    tree: Tree,
+    log: ReplayLog,
+    certificates: CertificateCache,
+    emit: (to: string, call: RelayCall) => void,
+  ) {
     this.#tree = tree
     this.#log = log
     this.#certificates = certificates

@@ -1,29 +1,25 @@
-// The recent messages of a relay object (a Durable Object that distributes a topic), which it
-// replays to subscribers that reconnect. The log also tracks how far back it is complete, so that
-// the object can tell a subscriber whether a replay covers its whole absence.
+// The recent messages of a relay object, which it replays to subscribers that reconnect. The log
+// also tracks how far back it is complete, so that the object can tell a subscriber whether a
+// replay covers its whole absence.
 //
 // The log lives in memory, because a storage write for each message would cost more than relaying
-// it. A small snapshot of the log is saved with one of the sockets, so that it survives hibernation
-// (saved-log.ts). A topic's objects form a tree, and a new child is sent a full snapshot.
+// it. Its newest part is saved with one of the sockets, so that it survives hibernation. A new
+// child in the tree is sent a full snapshot.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { MESSAGE } from '../frames.ts'
 import { REPLAY_MS } from '../limits.ts'
-import type { TopicMessage } from '../message.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
+import type { CertificateCache } from './certificate-cache.ts'
+import type { LogBackup, LogSnapshot, RelayAttachment, RelayEffect, Subscriber } from './types.ts'
 
 /**
  * Maximum size of the replay log, which is enough for ten seconds of small messages at the default
  * rate. A subscriber that needs older messages receives `missed`.
  */
 const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
-
-export interface LogSnapshot {
-  readonly completeSinceMs: number
-  /** The messages and their arrival times, oldest first, encoded as a list of `ENTRY`. */
-  readonly bytes: Uint8Array
-}
 
 const ENTRY = t.record({ atMs: t.u64, message: t.sized(MESSAGE) })
 type LogEntry = t.Infer<typeof ENTRY>
@@ -142,4 +138,170 @@ export class ReplayLog {
       this.add(message, atMs)
     }
   }
+}
+
+// ---- surviving hibernation ----------------------------------------------------------------------
+
+/**
+ * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the
+ * certificates of the log's publishers need the rest.
+ */
+export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
+/**
+ * Maximum combined size of the log and all certificates in one attachment. The last KiB is left for
+ * the subscriber's other fields. A subscriber emits `missed` if it needs a certificate that did not
+ * fit.
+ */
+const LOG_AND_CERTIFICATES_BYTES_MAX = 15 * 1_024
+/** What the parsed fields of a certificate add to its size in an attachment. */
+const CERTIFICATE_OVERHEAD_BYTES = 160
+
+/**
+ * Saves the newest part of the log, and the certificates that verify it, in the attachment that
+ * Cloudflare keeps with one socket. Unlike a write to storage, that costs nothing.
+ *
+ * Every attachment holds its socket's `Subscriber` record, and one also holds the `LogBackup`. A
+ * subscriber that publishes has its certificate in its record, so the backup needs only the
+ * certificates of publishers that are not connected.
+ */
+export class SavedLog<Socket> {
+  /** The socket whose attachment carries the backup. If it closes, another one takes over. */
+  #holder: Socket | undefined
+  #isOutdated = false
+  readonly #log: ReplayLog
+  readonly #subscribers: ReadonlyMap<Socket, Subscriber>
+  readonly #certificates: CertificateCache
+  readonly #emit: (effect: RelayEffect<Socket>) => void
+
+  constructor(
+    log: ReplayLog,
+    subscribers: ReadonlyMap<Socket, Subscriber>,
+    certificates: CertificateCache,
+    emit: (effect: RelayEffect<Socket>) => void,
+  ) {
+    this.#log = log
+    this.#subscribers = subscribers
+    this.#certificates = certificates
+    this.#emit = emit
+  }
+
+  /** Recovers what was saved with a socket. The socket may have closed in the meantime. */
+  restore(socket: Socket, { subscriber, logBackup }: RelayAttachment): void {
+    if (subscriber.certificate !== undefined) {
+      this.#certificates.restore(subscriber.certificate)
+    }
+
+    if (logBackup === undefined) {
+      return
+    }
+
+    for (const certificate of logBackup.certificates) {
+      this.#certificates.restore(certificate)
+    }
+
+    this.#log.restore(logBackup.log)
+
+    if (this.#subscribers.has(socket)) {
+      this.#holder = socket
+    } else {
+      this.markOutdated()
+    }
+  }
+
+  /** Call this when the log, or the certificates that its messages need, must be saved again. */
+  markOutdated(): void {
+    this.#isOutdated = true
+  }
+
+  /** Logged messages may need this subscriber's certificate, so the backup must take it over. */
+  onSubscriberLeft({ certificate }: Subscriber): void {
+    if (certificate !== undefined) {
+      this.markOutdated()
+    }
+  }
+
+  /** Call this when a subscriber has a new certificate. The backup takes over its previous one. */
+  saveSubscriber(socket: Socket, subscriber: Subscriber): void {
+    this.markOutdated()
+
+    // The holder's attachment is written by `saveIfOutdated`, together with the backup.
+    if (socket !== this.#holder) {
+      this.#emit({ kind: 'saveAttachment', socket, attachment: { subscriber } })
+    }
+  }
+
+  /** Saves a new backup, unless the saved one is current or we have no socket. */
+  saveIfOutdated(nowMs: number): void {
+    const hasHolder = this.#holder !== undefined && this.#subscribers.has(this.#holder)
+    if (hasHolder && !this.#isOutdated) {
+      return
+    }
+
+    const socket = hasHolder ? this.#holder : this.#subscribers.keys().next().value
+    if (socket === undefined) {
+      return
+    }
+
+    this.#holder = socket
+    this.#isOutdated = false
+
+    const subscriber = this.#subscribers.get(socket) as Subscriber
+    const logBackup = this.#createBackup(subscriber, nowMs)
+    this.#emit({ kind: 'saveAttachment', socket, attachment: { subscriber, logBackup } })
+  }
+
+  /** The backup's certificates get the space that the log and the holder's own one leave free. */
+  #createBackup(holder: Subscriber, nowMs: number): LogBackup {
+    const log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
+    const usedBytes = log.bytes.length + savedCertificateBytes(holder.certificate)
+    const freeBytes = LOG_AND_CERTIFICATES_BYTES_MAX - usedBytes
+
+    return { log, certificates: this.#absentCertificates(freeBytes, nowMs) }
+  }
+
+  /**
+   * Returns the certificates of recent publishers that are not connected to this object. These
+   * certificates are saved with the log, so that subscribers can still verify a replay after the
+   * object has hibernated.
+   */
+  #absentCertificates(bytesMax: number, nowMs: number): Certificate[] {
+    const certificates: Certificate[] = []
+    let freeBytes = bytesMax
+
+    for (const id of this.#absentCertificateIds(nowMs)) {
+      const certificate = this.#certificates.get(id)?.certificate
+      if (certificate === undefined) {
+        continue
+      }
+
+      freeBytes -= savedCertificateBytes(certificate)
+      if (freeBytes < 0) {
+        break
+      }
+
+      certificates.push(certificate)
+    }
+
+    return certificates
+  }
+
+  /**
+   * Returns the ids of the certificates that the log needs and no subscriber holds, newest first.
+   */
+  #absentCertificateIds(nowMs: number): Set<string> {
+    const newestFirst = this.#log.since(0, nowMs).reverse()
+    const ids = new Set(newestFirst.map((message) => message.certificateId))
+
+    for (const { certificate } of this.#subscribers.values()) {
+      if (certificate !== undefined) {
+        ids.delete(certificate.id)
+      }
+    }
+
+    return ids
+  }
+}
+
+function savedCertificateBytes(certificate: Certificate | undefined): number {
+  return (certificate?.bytes.length ?? 0) + CERTIFICATE_OVERHEAD_BYTES
 }

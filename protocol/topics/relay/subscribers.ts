@@ -1,7 +1,8 @@
-// Tracks the subscribers' sockets of a relay object (a Durable Object that distributes a topic),
-// and writes frames to them. If a subscriber reads too slowly, its socket's send buffer grows. We
-// then skip its low-priority and unreliable messages, and eventually disconnect it.
+// Tracks the sockets of a relay object's subscribers, and writes frames to them. If a subscriber
+// reads too slowly, its socket's send buffer grows. We then skip its low-priority and unreliable
+// messages, and eventually disconnect it.
 
+import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { TopicMessage } from '../message.ts'
@@ -41,6 +42,11 @@ export class Subscribers<Socket> {
 
   get all(): ReadonlyMap<Socket, Subscriber> {
     return this.#bySocket
+  }
+
+  get firstRegion(): Region | undefined {
+    const [first] = this.#bySocket.values()
+    return first?.region || undefined
   }
 
   countInRegion(region: string): number {

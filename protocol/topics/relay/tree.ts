@@ -1,16 +1,16 @@
-// One Durable Object can serve only so many sockets, so a large topic is distributed by a tree of
-// them, called *relay objects*. This is one object's view of that tree: its parent and children,
-// how many subscribers are behind each, and where a message goes next.
+// One relay object's view of its topic's tree: its parent and children, how many subscribers are
+// behind each, where a message goes next, and where a new subscriber goes.
 //
-// Each object has a name, its *node*. The root can have children that are named after regions, and
-// any object can have numbered children, such as `weur.1` and `weur.2` below the region `weur`.
+// The root can have children that are named after regions, and any full object gets numbered
+// children, such as `weur.1` and `weur.2` below the region `weur`.
 //
-// A *size* is always a number of subscribers. Parents and children tell each other their sizes in
-// *tallies*. Messages travel along the tree too, but also go directly from region to region,
-// because a detour through the root could cross an ocean twice.
+// A size is always a number of subscribers. Messages travel along the tree, but also go directly
+// from region to region, because a detour through the root could cross an ocean twice.
 
-import { isRegion } from '../../core/edge/regions.ts'
+import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
+import { SMALL_TOPIC_BELOW } from '../limits.ts'
+import type { RelaySettings } from './limits.ts'
 
 /**
  * An object reports its subscriber count when the count has changed by more than this fraction.
@@ -32,6 +32,34 @@ const CHILD_RETENTION_MS = 10_000
  * parent has lost the count.
  */
 const COUNT_REPEAT_MS = 60_000
+/** Maximum number of numbered children per object, which can make only six concurrent calls. */
+const NUMBERED_CHILDREN_MAX = 6
+/** Maximum number of regions per topic, counting the one that the root serves itself. */
+const REGIONS_MAX = 6
+/**
+ * A parent stops redirecting subscribers to a child once this fraction of the child's capacity is
+ * used. The headroom is needed because the parent's count may be out of date.
+ */
+const CHILD_FILL = 0.8
+
+/** An object's answer that a new subscriber should connect to another node. */
+export interface Redirect {
+  /** A child of the answering object, or the root if the subscriber must start again there. */
+  readonly node: string
+  /**
+   * For a child, the number of subscribers outside its subtree. It adds its own to these, to tell
+   * the new subscriber the size of the topic.
+   */
+  readonly outside?: number
+}
+
+/** What the placement of a new subscriber depends on. */
+export interface PlacementRequest {
+  /** The subscriber's region, or an empty string if it is unknown. */
+  readonly region: Region | ''
+  /** The redirect that has led the subscriber to this object, if there was one. */
+  readonly redirect?: Redirect | undefined
+}
 
 /** The counts that are included in every call and reply between relay objects. */
 export interface Tally {
@@ -61,6 +89,27 @@ export interface StoredTree {
   readonly isActive: boolean
 }
 
+/** Writes the object's row to storage, or deletes it if `stored` is undefined. */
+export interface SaveTreeEffect {
+  readonly kind: 'saveTree'
+  readonly stored: StoredTree | undefined
+}
+
+/** The regions of the subscribers that are connected to this object. */
+interface LocalRegions {
+  /** That of the oldest subscriber, if it is known. */
+  readonly firstRegion: Region | undefined
+  countInRegion(region: string): number
+}
+
+interface Placement {
+  readonly redirect: Redirect
+  /** True if the child is about to get its first subscriber. */
+  readonly isFirstInChild?: boolean
+  /** True if the subscriber's region has only now got an object of its own. */
+  readonly isNewRegion?: boolean
+}
+
 interface ChildState {
   /** The subscribers and the objects in the subtree of this child. */
   size: number
@@ -79,7 +128,7 @@ export function hasDrifted(count: number, before: number | undefined): boolean {
 
 export class Tree {
   readonly node: string
-  readonly #socketsMax: number
+  readonly #settings: RelaySettings
   readonly #parent: string | undefined
   readonly #children = new Map<string, ChildState>()
   /** The number of subscribers connected to this object. */
@@ -94,11 +143,14 @@ export class Tree {
   #sizeSentToParent: number | undefined
   /** When our count is next sent to the parent, even if it has not changed. */
   #repeatAtMs = 0
+  /** Undefined if storage has no row. */
+  #stored: StoredTree | undefined
 
-  constructor(node: string, localSize: number, socketsMax: number, stored?: StoredTree) {
+  constructor(node: string, localSize: number, settings: RelaySettings, stored?: StoredTree) {
     this.node = node
     this.#localSize = localSize
-    this.#socketsMax = socketsMax
+    this.#settings = settings
+    this.#stored = stored
     this.#parent = parentNode(node)
     this.#outsideSize = stored?.outside ?? 0
     this.#otherRegions = stored?.regions ?? []
@@ -111,10 +163,6 @@ export class Tree {
     if (this.#parent !== undefined && stored === undefined) {
       this.#sizeSentToParent = 0
     }
-  }
-
-  get localSize(): number {
-    return this.#localSize
   }
 
   /** True if our subtree has no subscribers, in which case messages may bypass this object. */
@@ -155,12 +203,8 @@ export class Tree {
   }
 
   /** The number of subscribers in the subtree of a child. */
-  childSize(node: string): number {
+  #childSize(node: string): number {
     return this.#children.get(node)?.size ?? 0
-  }
-
-  hasChild(node: string): boolean {
-    return this.#children.has(node)
   }
 
   #isParentOf(node: string): boolean {
@@ -220,7 +264,7 @@ export class Tree {
     if (this.#isParentOf(node)) {
       this.#topicSizeAtLastTally.set(node, topicSize)
 
-      const sizeOutsideChild = topicSize - this.childSize(node)
+      const sizeOutsideChild = topicSize - this.#childSize(node)
       return { size: sizeOutsideChild, objects, regions }
     }
 
@@ -269,7 +313,7 @@ export class Tree {
   childToMerge(nowMs: number): string | undefined {
     for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
       const isLeaf = objects === 1
-      const fits = this.#localSize + size <= this.#socketsMax * MERGE_FILL
+      const fits = this.#localSize + size <= this.#settings.TOPIC_SOCKETS_MAX * MERGE_FILL
       if (isLeaf && fits && !isRegion(node) && nowMs >= retainedUntilMs) {
         return node
       }
@@ -279,31 +323,148 @@ export class Tree {
   }
 
   /**
-   * Counts a subscriber that we are redirecting to a child, so that messages are forwarded there
-   * immediately.
+   * Returns undefined if a new subscriber may join here, and otherwise the node that now expects
+   * it.
    */
-  expectSubscriber(node: string, nowMs: number): void {
+  placeSubscriber(
+    { region, redirect: previousRedirect }: PlacementRequest,
+    local: LocalRegions,
+    nowMs: number,
+  ): Placement | undefined {
+    const isFull = this.#localSize >= this.#settings.TOPIC_SOCKETS_MAX
+
+    // Without a redirect, a subscriber reaches a child only because the Worker has cached its node.
+    // If we are full or empty by now, it starts again from the root, which keeps the tree shallow.
+    const cameFromWorkerCache = this.node !== ROOT && previousRedirect === undefined
+    if (cameFromWorkerCache) {
+      return isFull || this.#localSize === 0 ? { redirect: { node: ROOT } } : undefined
+    }
+
+    const regionalChild =
+      region === '' ? undefined : this.#chooseRegionalChild(region, local, isFull)
+    const node = regionalChild ?? (isFull ? this.#chooseNumberedChild() : undefined)
+    if (node === undefined) {
+      return undefined
+    }
+
+    const isNewRegion = node === region && !this.#children.has(node)
+
+    // We count the subscriber now, so that messages are forwarded to the child immediately.
     const { size = 0, objects = 1 } = this.#children.get(node) ?? {}
-    this.#children.set(node, {
-      size: size + 1,
-      objects,
-      retainedUntilMs: nowMs + CHILD_RETENTION_MS,
-    })
+    const retainedUntilMs = nowMs + CHILD_RETENTION_MS
+    this.#children.set(node, { size: size + 1, objects, retainedUntilMs })
+
+    // The child adds its own subscribers to this count, to learn the size of the whole topic.
+    const outside = this.takeTallyFor(node, nowMs).size
+    return { redirect: { node, outside }, isFirstInChild: size === 0, isNewRegion }
+  }
+
+  /**
+   * Once a topic is no longer small, the root sends subscribers to a child in or near their region.
+   * Returns undefined if no regional child is to take this one.
+   */
+  #chooseRegionalChild(region: Region, local: LocalRegions, isFull: boolean): string | undefined {
+    const topicSizeWithApplicant = this.topicSize + 1
+    if (this.node !== ROOT || topicSizeWithApplicant < SMALL_TOPIC_BELOW) {
+      return undefined
+    }
+
+    if (this.#children.has(region)) {
+      return region
+    }
+
+    // The root runs near its first subscriber, so it serves that subscriber's region itself.
+    const rootRegion = local.firstRegion
+    const regionSizeWithApplicant = local.countInRegion(region) + 1
+    const deservesObject = isFull || regionSizeWithApplicant >= this.#settings.TOPIC_REGION_MIN
+    if (region === rootRegion || !deservesObject) {
+      return undefined
+    }
+
+    const childRegions = this.regions as readonly Region[]
+    const regionCountWithRoot = childRegions.length + 1
+    if (regionCountWithRoot < REGIONS_MAX) {
+      return region
+    }
+
+    // The topic has all the regions that it may have, so the subscriber joins the nearest one.
+    const candidates = rootRegion === undefined ? childRegions : [rootRegion, ...childRegions]
+    const [nearest] = candidates.toSorted(
+      (a, b) => milesBetween(region, a) - milesBetween(region, b),
+    )
+    return nearest === rootRegion ? undefined : nearest
+  }
+
+  /**
+   * Returns the first child whose subtree has spare capacity. Each level is filled before the next,
+   * so the tree stays flat.
+   */
+  #chooseNumberedChild(): string {
+    const names = Array.from({ length: NUMBERED_CHILDREN_MAX }, (_, i) => `${this.node}.${i + 1}`)
+
+    // Prefer existing children, because a new one cannot replay what a subscriber missed while
+    // reconnecting.
+    const existing = names.filter((name) => this.#children.has(name))
+    const unused = names.filter((name) => !this.#children.has(name))
+    const candidates = [...existing, ...unused]
+
+    const subscribersPerObject = Math.floor(this.#settings.TOPIC_SOCKETS_MAX * CHILD_FILL)
+
+    // We allow the children another level of descendants only if all are full at the current depth.
+    for (let levels = 1; ; levels++) {
+      const capacity = countObjectsInFullTree(levels) * subscribersPerObject
+      const child = candidates.find((name) => this.#childSize(name) < capacity)
+      if (child !== undefined) {
+        return child
+      }
+    }
   }
 
   // ---- storage ----------------------------------------------------------------------------------
 
-  /** Returns what the object needs after hibernation, or undefined if it needs nothing. */
-  toRow({ isActive }: { readonly isActive: boolean }): StoredTree | undefined {
-    // A root without children, or a leaf that is idle, has nothing to remember.
-    const needsRow = this.#children.size > 0 || (this.#parent !== undefined && isActive)
-    if (!needsRow) {
-      return undefined
-    }
-
+  /**
+   * Returns the effect that stores what the object needs after hibernation, unless the stored row
+   * is close enough. Writes are billed, so a small change in the number of subscribers causes none.
+   */
+  updateRow({ isActive }: { readonly isActive: boolean }): SaveTreeEffect | undefined {
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
-    return { children, outside: this.#outsideSize, regions: this.#otherRegions, isActive }
+
+    // A root without children, or a leaf that is idle, has nothing to remember.
+    const needsRow = children.length > 0 || (this.#parent !== undefined && isActive)
+    const row = needsRow
+      ? { children, outside: this.#outsideSize, regions: this.#otherRegions, isActive }
+      : undefined
+    if (!isOutdated(this.#stored, row)) {
+      return undefined
+    }
+
+    this.#stored = row
+    return { kind: 'saveTree', stored: row }
   }
+}
+
+/** Counts the objects in a tree of this depth whose parents all have the most children. */
+function countObjectsInFullTree(levels: number): number {
+  return levels === 1 ? 1 : 1 + NUMBERED_CHILDREN_MAX * countObjectsInFullTree(levels - 1)
+}
+
+function isOutdated(stored: StoredTree | undefined, current: StoredTree | undefined): boolean {
+  if (stored === undefined || current === undefined) {
+    return stored !== current
+  }
+
+  const hasChildChanged = stored.children.some(([storedNode, storedSize]) => {
+    const [, size] = current.children.find(([node]) => node === storedNode) ?? []
+    return size === undefined || hasDrifted(size, storedSize)
+  })
+
+  return (
+    stored.isActive !== current.isActive ||
+    stored.children.length !== current.children.length ||
+    hasChildChanged ||
+    hasDrifted(current.outside, stored.outside) ||
+    stored.regions.join() !== current.regions.join()
+  )
 }

@@ -1,17 +1,10 @@
 // The inputs and effects of the relay machine, and the calls between relay objects.
-//
-// A relay object is a Durable Object that distributes a topic's messages. A large topic has a tree
-// of them, in which each object is a *node*. Each keeps its recent messages in a *replay log*, for
-// subscribers that reconnect. A *certificate* verifies the messages of one publisher. A socket's
-// *attachment* is the data that Cloudflare keeps with it while the object hibernates.
 
 import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { Certificate, TopicMessage } from '../message.ts'
-import type { LogSnapshot } from './replay-log.ts'
-import type { Tally } from './tree.ts'
-import type { SaveTreeEffect } from './tree-row.ts'
+import type { Redirect, SaveTreeEffect, Tally } from './tree.ts'
 
 /** A subscriber that the Worker has admitted. */
 export interface NewSubscriber {
@@ -31,17 +24,6 @@ export interface NewSubscriber {
   readonly redirect?: Redirect | undefined
 }
 
-/** An object's answer that a new subscriber should connect to another node. */
-export interface Redirect {
-  /** A child of the answering object, or the root if the subscriber must start again there. */
-  readonly node: string
-  /**
-   * For a child, the number of subscribers outside its subtree. It adds its own to these, to tell
-   * the new subscriber the size of the topic.
-   */
-  readonly outside?: number
-}
-
 /** What a relay object knows about one of its subscribers. */
 export interface Subscriber {
   readonly peer: string
@@ -58,6 +40,12 @@ export interface Subscriber {
   paidUntilMs: number
   /** The subscriber's verified certificate, saved here so that it survives hibernation. */
   certificate?: Certificate
+}
+
+export interface LogSnapshot {
+  readonly completeSinceMs: number
+  /** The messages and their arrival times, oldest first, as replay-log.ts encodes them. */
+  readonly bytes: Uint8Array
 }
 
 /** The part of an object's replay log that survives hibernation. */
@@ -181,10 +169,7 @@ export type RelayEffect<Socket> =
   /** Verify a certificate or a message, and close the socket if it is invalid. */
   | ({ readonly kind: 'verifyCertificate' } & SubmittedCertificate<Socket>)
   | ({ readonly kind: 'verifyMessage' } & SubmittedMessage<Socket>)
-  /**
-   * Assign the subscriber to two of the `count` groups, and send it their names. A *group* is a
-   * hidden room in which subscribers find peers to link to.
-   */
+  /** Assign the subscriber to two of the `count` groups, and send it their names. */
   | {
       readonly kind: 'sendGroups'
       readonly socket: Socket

@@ -4,7 +4,7 @@
 import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
 import type { OverlayMember } from '../../../protocol/connections/topology/types.ts'
 import type { GossipEffect } from '../../../protocol/topics/gossip/types.ts'
-import { groupCount } from '../../../protocol/topics/groups.ts'
+import { groupCount } from '../../../protocol/topics/limits.ts'
 import type { TopicMessage } from '../../../protocol/topics/message.ts'
 import type { RelaySettings } from '../../../protocol/topics/relay/limits.ts'
 import { oneWayMs, randomPosition } from '../../sim/latency.ts'
