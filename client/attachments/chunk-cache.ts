@@ -2,7 +2,7 @@
 // storage, so signing out erases it.
 //
 // A chunk is stored under its hash, still encrypted. It is therefore useless without the
-// attachment's *reference* (the object with its key), and it is verified again on every read.
+// attachment's reference, and it is verified again on every read.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -15,7 +15,7 @@ export const CACHED_FILE_BYTES_MAX = CACHE_BYTES_MAX / 4
 /** This bounds the list of cached chunks, which is rewritten for each new chunk. */
 const CHUNKS_MAX = 1_024
 
-/** The *index* lists the cached chunks, newest first. Its key also names its lock. */
+/** The index lists the cached chunks, newest first. Its key also names its lock. */
 const INDEX_KEY = 'cache-index'
 
 interface CachedChunk {

@@ -1,14 +1,10 @@
 // Downloads, verifies and decrypts the chunks of one attachment in order.
 //
-// The chunks form a hash chain. The attachment's *reference* (the object that its upload returned)
-// has the hash of the first chunk, and each chunk contains the hash of the next.
-//
 // While the caller works on one chunk, the following ones are already being downloaded. That begins
 // only once the edge has sent a chunk, so a missing file costs one request, and a cached one none.
 
 import { ChunkCipher } from '../../protocol/attachments/crypto/chunks.ts'
-import { chunkCount, sealedLength } from '../../protocol/attachments/layout.ts'
-import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import { CHUNK_BYTES, chunkCount, sealedLength } from '../../protocol/attachments/limits.ts'
 import type { ParsedReference } from '../../protocol/attachments/reference.ts'
 import { WINDOW_CHUNKS_MAX } from '../../protocol/attachments/window.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

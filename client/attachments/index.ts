@@ -1,34 +1,31 @@
-// Uploads, downloads and deletes attachments, which are encrypted files stored at the edge
-// (docs/decisions/0014-documents.md). This code is loaded by the first call of `attachments` or
-// `document.attach()`.
-//
-// An upload returns a *reference*: a JSON object with the file's key, the hash of its first chunk,
-// and its *address* (its id, and the document and room that it belongs to, if any). Anyone who
-// downloads the file needs that reference.
-//
-// Each encrypted chunk contains the hash of the next one. A file is therefore encrypted and
-// uploaded from its last chunk to its first, but downloaded and verified from first to last.
-// Several chunks are in flight at once, as many as the link allows (chunk-window.ts).
+// Uploads, downloads and deletes attachments, as protocol/attachments/README.md describes. This code
+// is loaded by the first call of `attachments` or `document.attach()`.
 //
 // Transfers run inside `withinLimits`, which applies the caller's `timeoutMs` and `signal`.
 
 import {
   ATTACHMENT_BYTES_MAX,
+  ATTACHMENT_ID_BYTES,
   ATTACHMENT_TTL_MAX_MS,
   DOWNLOAD_BYTES_DEFAULT,
   QUEUED_FILE_BYTES_MAX,
 } from '../../protocol/attachments/limits.ts'
 import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { orAborted, sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import {
   checkDuration,
   checkOptions,
   type FeatureHost,
   getFeatureHost,
   nowMs,
+  oncePer,
   type Waypost,
   whenReady,
 } from '../core/index.ts'
+import { extendCore } from '../core/internals.ts'
 import type {
   Attachment,
   AttachmentCallOptions,
@@ -36,14 +33,16 @@ import type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
-import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
-import { uploadChunks } from './chunk-upload.ts'
-import { copyIntoDocument } from './copy.ts'
-import { retryWhileMissing } from './missing-files.ts'
-import { belongsTo, type OwningDocument, sendChange, toAddress } from './owning-document.ts'
-import { FileSealer, newAttachmentId } from './sealing.ts'
+import {
+  checkBudget,
+  FileSealer,
+  newAttachmentId,
+  type ReferenceAddress,
+  uploadChunks,
+} from './chunk-upload.ts'
+import { type OwningDocument, sendChange, withinLimits } from './requests.ts'
 
 export type {
   Attachment,
@@ -53,8 +52,8 @@ export type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
-export type { OwningDocument } from './owning-document.ts'
-export type { FileSealer } from './sealing.ts'
+export type { OwningDocument } from './requests.ts'
+export type { FileSealer } from './chunk-upload.ts'
 export { type QueuedFile, UploadQueue } from './upload-queue.ts'
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
@@ -178,19 +177,6 @@ export async function download(
   })
 }
 
-/** Like `download`, but keeps looking for a document's missing file. `useAttachment` calls this. */
-export async function downloadWhenAvailable(
-  waypost: Waypost,
-  attachment: Attachment,
-  options: AttachmentDownloadOptions & { readonly signal: AbortSignal },
-  onMissing: (error: WaypostError) => void,
-): Promise<File> {
-  await whenReady(waypost, 'download', { signal: options.signal, timeoutMs: Infinity })
-  const host = getFeatureHost(waypost, 'attachments')
-  const tryOnce = () => download(waypost, attachment, options)
-  return retryWhileMissing(host, attachment, options.signal, tryOnce, onMissing)
-}
-
 export async function stream(
   waypost: Waypost,
   attachment: Attachment,
@@ -269,6 +255,67 @@ export async function attachReference(
   })
 }
 
+/**
+ * Stores the same encrypted chunks under an address in the document, and resolves to that address.
+ * The copy thus has the key and the hash of the original. All chunks are held in memory, so that
+ * nothing is uploaded unless the whole file is intact.
+ */
+async function copyIntoDocument(
+  host: FeatureHost,
+  source: ParsedReference,
+  document: OwningDocument,
+  { signal, onProgress }: AttachmentTransferOptions & { readonly signal: AbortSignal },
+): Promise<ReferenceAddress> {
+  const { size } = source
+  if (size > DOWNLOAD_BYTES_DEFAULT) {
+    throw new WaypostError('too-large', `the attachment exceeds ${DOWNLOAD_BYTES_DEFAULT} bytes`, {
+      hint: 'Download it, and attach the file.',
+    })
+  }
+
+  // We ask first, so that we do not download a file that the edge then refuses to store.
+  const address = toAddress(await deriveCopyId(host, source), document)
+  const onChunkStored = (fraction: number) => onProgress?.(fraction)
+  const upload = { address, size, document, signal, onChunkStored }
+  await checkBudget(host, upload)
+
+  const reader = await ChunkReader.open(host, source, { signal, usesCache: false })
+  const chunks: Uint8Array[] = []
+  while (!reader.isDone) {
+    const { sealed } = await reader.readNext(signal)
+    chunks.push(sealed)
+  }
+
+  await uploadChunks(host, upload, async (send) => {
+    for (const [index, sealed] of [...chunks.entries()].reverse()) {
+      await send(index, sealed)
+    }
+  })
+
+  return address
+}
+
+/**
+ * A copy's id depends only on the file and the user, so repeating the copy, even on another device,
+ * takes no more storage. The file's key makes the id impossible to guess.
+ */
+async function deriveCopyId(host: FeatureHost, { key, hash }: ParsedReference): Promise<string> {
+  const uploader = host.waypost.userId ?? host.self.id
+  const input = `waypost attachment copy ${toBase64url(key)} ${toBase64url(hash)} ${uploader}`
+  const digest = await host.suite.hash.sha256(utf8(input))
+
+  return toBase64url(digest.subarray(0, ATTACHMENT_ID_BYTES))
+}
+
+/** A reference is plain JSON, so the fields that do not apply are left out. */
+function toAddress(id: string, { id: document, room }: OwningDocument): ReferenceAddress {
+  return room === undefined ? { id, document } : { id, document, room }
+}
+
+function belongsTo(reference: ParsedReference, document: OwningDocument | undefined): boolean {
+  return reference.document === document?.id && reference.room === document?.room
+}
+
 /** Returns the attachment's address, and throws unless it belongs where the caller expects. */
 function checkedAddress(callName: string, attachment: Attachment, document?: OwningDocument) {
   const address = checkedReference(attachment)
@@ -304,4 +351,92 @@ function checkedReference(attachment: unknown): ParsedReference {
   }
 
   return reference
+}
+
+// ---- waiting for a file that the edge does not have ---------------------------------------------
+
+/** The shortest and the longest pause before we look again. */
+const PAUSE_MIN_MS = 1_000
+const PAUSE_MAX_MS = 300_000
+
+type JoinListener = (documentId: string) => void
+
+const getJoinListeners = oncePer((host: FeatureHost) => {
+  const listeners = new Set<JoinListener>()
+  extendCore(host, {
+    onDocumentJoin(documentId) {
+      for (const listener of listeners) {
+        listener(documentId)
+      }
+    },
+  })
+
+  return listeners
+})
+
+/**
+ * Like `download`, but keeps looking for a document's missing file, with growing pauses, and
+ * reports each miss to `onMissing`. `useAttachment` calls this.
+ *
+ * The edge does not announce uploads. But a device uploads its queued files as soon as it has
+ * connected to their document, and the edge does announce that to the document's other clients. So
+ * whenever a client joins, we start again with short pauses.
+ */
+export async function downloadWhenAvailable(
+  waypost: Waypost,
+  attachment: Attachment,
+  options: AttachmentDownloadOptions & { readonly signal: AbortSignal },
+  onMissing: (error: WaypostError) => void,
+): Promise<File> {
+  const { signal } = options
+  await whenReady(waypost, 'download', { signal, timeoutMs: Infinity })
+
+  const host = getFeatureHost(waypost, 'attachments')
+  let pauseMs = PAUSE_MIN_MS
+
+  for (;;) {
+    try {
+      return await download(waypost, attachment, options)
+    } catch (cause) {
+      const error = cause as WaypostError
+      const isAwaitingUpload = error.code === 'not-uploaded'
+      const mayBeRestored = error.code === 'not-found' && attachment.document !== undefined
+      if (!isAwaitingUpload && !mayBeRestored) {
+        throw error
+      }
+
+      onMissing(error)
+
+      const documentId = isAwaitingUpload ? attachment.document : undefined
+      const hasJoined = await waitForJoin(host, documentId, pauseMs, signal)
+      pauseMs = hasJoined ? PAUSE_MIN_MS : Math.min(2 * pauseMs, PAUSE_MAX_MS)
+
+      // The upload needs a moment, and frequent joins must not cause a flood of requests.
+      if (hasJoined) {
+        await sleep(PAUSE_MIN_MS, signal)
+      }
+    }
+  }
+}
+
+/** Resolves to false if no client joins the document in time, as is certain without a document. */
+async function waitForJoin(
+  host: FeatureHost,
+  documentId: string | undefined,
+  timeoutMs: number,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { promise, resolve } = Promise.withResolvers<boolean>()
+  const onJoin: JoinListener = (joinedId) => {
+    if (joinedId === documentId) {
+      resolve(true)
+    }
+  }
+
+  getJoinListeners(host).add(onJoin)
+  try {
+    return await withDeadline(orAborted(promise, signal), timeoutMs, () => false)
+  } finally {
+    getJoinListeners(host).delete(onJoin)
+  }
 }

@@ -1,8 +1,8 @@
-// Sends the HTTP requests for attachments to the edge, and retries them during an outage. Each
-// request carries one chunk, so an interrupted transfer resumes at the chunk that failed.
+// Sends the HTTP requests for attachments to the edge, retries them during an outage, and limits how
+// long a call may take. Each request carries one chunk, so an interrupted transfer resumes at the
+// chunk that failed.
 
-import { CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/layout.ts'
-import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import { CHUNK_BYTES, CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/limits.ts'
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { ACCESS_KEY_HEADER } from '../../protocol/attachments/service.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
@@ -20,8 +20,10 @@ import {
   oncePer,
   refusalError,
   responseError,
+  within,
 } from '../core/index.ts'
 import { getEdges, parseEdgeError, setProgressDeadline } from '../core/internals.ts'
+import type { AttachmentCallOptions } from './api.ts'
 import { ChunkWindow } from './chunk-window.ts'
 
 const RETRY_BASE_MS = 250
@@ -63,23 +65,47 @@ export function getWindow(host: FeatureHost, method: AttachmentRequest['method']
   return method === 'PUT' ? uploads : downloads
 }
 
-/**
- * When any attachment request of this client last succeeded. The default timeout counts from this
- * time, so that a transfer does not time out merely because it is queued behind others.
- */
-export function lastSuccessAtMs(host: FeatureHost): number {
-  return getTraffic(host).lastSuccessAtMs
+interface CallLimits extends AttachmentCallOptions {
+  /** True if the caller would rather queue its file than wait for a chunk on a slow link. */
+  readonly canQueue?: boolean
 }
 
 /**
- * Like `lastSuccessAtMs`, but chunks in transit count as progress too, for as long as a slow link
- * may need for them. That time is bounded, so that endless repetitions do not keep a call alive.
+ * Runs `work` until the caller's timeout or signal ends it. Without a `timeoutMs`, it fails only
+ * once no request of this client has made progress for a while. So a transfer does not time out
+ * merely because it is queued behind others.
  */
-export function lastProgressAtMs(host: FeatureHost, callStartedAtMs: number): number {
-  const { lastSuccessAtMs, bytesInTransit } = getTraffic(host)
-  const waitingSinceMs = Math.max(lastSuccessAtMs, callStartedAtMs)
+export function withinLimits<Result>(
+  host: FeatureHost,
+  callName: string,
+  { timeoutMs, signal, canQueue }: CallLimits,
+  work: (signal: AbortSignal) => Promise<Result>,
+): Promise<Result> {
+  const timeoutError = () => {
+    const cause = getAttachmentEdge(host).problem
+    const reason = cause === undefined ? '' : `: ${cause.message}`
+    const problem =
+      timeoutMs === undefined ? 'has stopped making progress' : `did not finish in ${timeoutMs} ms`
 
-  return Math.min(nowMs(), waitingSinceMs + slowestTransferMs(bytesInTransit))
+    return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
+  }
+
+  // Chunks in transit count as progress too, for as long as a slow link may need for them. That
+  // time is bounded, so that endless repetitions do not keep a call alive.
+  const startedAtMs = nowMs()
+  const progressAtMs = () => {
+    const { lastSuccessAtMs, bytesInTransit } = getTraffic(host)
+    const allowedUntilMs =
+      Math.max(lastSuccessAtMs, startedAtMs) + slowestTransferMs(bytesInTransit)
+
+    return canQueue ? lastSuccessAtMs : Math.min(nowMs(), allowedUntilMs)
+  }
+
+  return within(
+    callName,
+    { timeoutMs, signal, closed: host.signal, progressAtMs, timeoutError },
+    work,
+  )
 }
 
 export interface AttachmentRequest {
@@ -99,6 +125,14 @@ export interface AttachmentRequest {
    */
   readonly failsWhen?: 'outage' | 'offline' | undefined
   readonly signal: AbortSignal
+}
+
+/** The document that an attachment belongs to, as the feature `documents` provides it. */
+export interface OwningDocument {
+  readonly id: string
+  readonly room: string | undefined
+  /** Runs a request that needs a writer's access key. */
+  asWriter(signal: AbortSignal, send: (accessKey: Uint8Array) => Promise<unknown>): Promise<void>
 }
 
 interface Answer {
@@ -149,6 +183,28 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
 
     await sleep(delayMs, details.signal)
   }
+}
+
+/**
+ * Sends a request that uploads, deletes or restores an attachment. If it belongs to a document, the
+ * request must carry the access key of a member who may write to that document. It resolves to the
+ * status of the answer.
+ */
+export async function sendChange(
+  host: FeatureHost,
+  details: AttachmentRequest,
+  document?: OwningDocument,
+): Promise<number | undefined> {
+  if (document === undefined) {
+    return (await request(host, details)).status
+  }
+
+  let status: number | undefined
+  await document.asWriter(details.signal, async (accessKey) => {
+    status = (await request(host, { ...details, accessKey })).status
+  })
+
+  return status
 }
 
 /**
@@ -310,7 +366,7 @@ function accessScope({ room, document }: AttachmentAddress): string | undefined 
  * Returns the first configured edge. Edges do not share their data, so attachments (like documents)
  * keep using that one even when the client fails over to another.
  */
-export function getAttachmentEdge(host: FeatureHost): EdgeAccess {
+function getAttachmentEdge(host: FeatureHost): EdgeAccess {
   return getEdges(host).configured[0] ?? host.edge
 }
 

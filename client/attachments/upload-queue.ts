@@ -4,7 +4,7 @@
 //
 // Each document has a queue, which all tabs of a device share.
 
-import { chunkCount } from '../../protocol/attachments/layout.ts'
+import { chunkCount } from '../../protocol/attachments/limits.ts'
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
@@ -18,11 +18,9 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import type { Attachment } from './api.ts'
-import { withinLimits } from './call-limits.ts'
 import { evictChunks } from './chunk-cache.ts'
-import { uploadChunks } from './chunk-upload.ts'
-import type { OwningDocument } from './owning-document.ts'
-import type { FileSealer } from './sealing.ts'
+import { type FileSealer, uploadChunks } from './chunk-upload.ts'
+import { type OwningDocument, withinLimits } from './requests.ts'
 
 export interface QueuedFile {
   /** The end of its storage key. It changes when the file is detached. */

@@ -9,9 +9,12 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { deriveDocumentKey } from '../../protocol/documents/crypto/derive-key.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
-import { type MemberKeys, memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
+import {
+  deriveDocumentKey,
+  type MemberKeys,
+  memberKeys,
+} from '../../protocol/documents/crypto/member-keys.ts'
 import type { DocumentRole, GroupRole } from '../../protocol/documents/entry.ts'
 import { problemError } from '../../protocol/documents/problems.ts'
 import {

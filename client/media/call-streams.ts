@@ -1,9 +1,9 @@
 // Tracks the streams that both sides of one call share, and tells the application about them with
 // the events `stream` and `blocked`.
 //
-// A call is between us and one *endpoint*, a running client of another peer. We may share several
-// rooms with it, but each stream belongs to one. An event waits until the endpoint is in that room,
-// and until the application listens for it.
+// A call is between us and one endpoint. We may share several rooms with it, but each stream
+// belongs to one. An event waits until the endpoint is in that room, and until the application
+// listens for it.
 
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'

@@ -1,26 +1,30 @@
 // Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints
-// negotiate with *signals* over their link. That link is encrypted and authenticated, so no third
+// negotiate with signals over their link. That link is encrypted and authenticated, so no third
 // party can intercept the call.
 //
 // protocol/media/machine.ts decides how to negotiate. This class passes it the connection's events
-// and the peer's signals, and performs its effects. Most changes to the connection are
-// *operations*, which the machine queues and has us start one at a time. call-connection.ts
-// carries them out.
+// and the peer's signals, and performs its effects. Most changes to the connection are operations,
+// which the machine queues and has us start one at a time.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import { type CallEffect, type CallInput, CallMachine } from '../../protocol/media/machine.ts'
+import {
+  type CallEffect,
+  type CallInput,
+  CallMachine,
+  type CallOperation,
+  type ConnectionSnapshot,
+} from '../../protocol/media/machine.ts'
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type { Endpoint, FeatureHost, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity } from '../core/internals.ts'
 import type { CallBlockedReason } from './api.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
-import { CallConnection, MalformedSignalError, throwMalformedSignal } from './call-connection.ts'
 import { CallStreams } from './call-streams.ts'
-import { withLowHostPriority } from './ice-restarts.ts'
+import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import { SignalSender } from './signal-sender.ts'
-import type { OutgoingStreams } from './tracks.ts'
+import { type OutgoingStreams, OutgoingTracks } from './tracks.ts'
 
 export interface CallStatus {
   readonly peer: string
@@ -42,6 +46,13 @@ export interface SharedStream {
 /** Calls are numbered, so that a signal of an ended call is not applied to a new one. */
 let lastCallNumber = 0
 
+/** Marks a failure that the peer has caused, by sending something that cannot be applied. */
+class MalformedSignalError extends Error {}
+
+function throwMalformedSignal(cause: unknown): never {
+  throw new MalformedSignalError('the peer sent a malformed signal', { cause })
+}
+
 export class Call {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
@@ -53,7 +64,9 @@ export class Call {
     () => this.#findBlockedReason(),
     () => this.#streams.emitPendingEvents(),
   )
-  readonly #connection: CallConnection
+  readonly #tracks = new OutgoingTracks()
+  /** Undefined until it has been created, and after closing. Answering an offer may replace it. */
+  #connection: RTCPeerConnection | undefined
   #isClosed = false
 
   constructor(endpoint: Endpoint, host: FeatureHost) {
@@ -61,10 +74,9 @@ export class Call {
     this.#host = host
     this.#streams = new CallStreams(endpoint, host, () => this.#blockageWatch.current)
     this.#signals = new SignalSender(endpoint, host)
-    this.#connection = this.#createConnection()
     this.#machine = new CallMachine({
       number: ++lastCallNumber,
-      // If both sides make an offer at once, the *polite* one gives way.
+      // If both sides make an offer at once, the polite one gives way.
       isPolite: host.self.connectionId < endpoint.connectionId,
     })
 
@@ -81,12 +93,12 @@ export class Call {
       return { ...endpoint, state: 'blocked', reason: blockage.reason, problem: blockage.hint }
     }
 
-    return { ...endpoint, state: this.#connection.isConnected ? 'connected' : 'connecting' }
+    return { ...endpoint, state: this.#isConnected ? 'connected' : 'connecting' }
   }
 
   /** True if we send a track to the endpoint, or receive a stream from it. */
   get isActive(): boolean {
-    return this.#connection.isSending || this.#streams.isReceiving
+    return !this.#tracks.isEmpty || this.#streams.isReceiving
   }
 
   /** True if the endpoint has left all the rooms for which this call was made. */
@@ -139,28 +151,45 @@ export class Call {
     this.#isClosed = true
     this.#signals.close()
     this.#blockageWatch.clear()
-    this.#connection.close()
+    this.#connection?.close()
+    this.#connection = undefined
     this.#streams.close()
   }
 
   // ---- the RTCPeerConnection --------------------------------------------------------------------
 
+  get #isConnected(): boolean {
+    return this.#connection?.connectionState === 'connected'
+  }
+
   async #open(): Promise<void> {
     const configuration = await getConnectivity(this.#host).rtcConfiguration()
     if (!this.#isClosed) {
-      this.#connection.open(configuration)
+      this.#createConnection(configuration)
     }
   }
 
-  #createConnection(): CallConnection {
-    return new CallConnection(this.#host, {
-      onNegotiationNeeded: () => this.#dispatch({ kind: 'negotiationNeeded' }),
-      onStateChange: () => this.#handleConnectionStateChange(),
-      onRemoteStream: (stream) => this.#streams.addRemoteStream(stream),
-      onTheirStreams: (streams) => this.#setTheirStreams(streams),
-      onAnswer: (description) => this.#sendDescription(description),
-      sendSignal: (content) => this.#sendSignal(content),
-    })
+  #createConnection(configuration: RTCConfiguration): RTCPeerConnection {
+    const connection = new RTCPeerConnection(configuration)
+    this.#connection = connection
+
+    connection.onnegotiationneeded = () => this.#dispatch({ kind: 'negotiationNeeded' })
+
+    connection.onicecandidate = ({ candidate }) => {
+      if (candidate) {
+        this.#sendSignal({ candidate: candidate.toJSON() })
+      }
+    }
+
+    connection.onconnectionstatechange = () => this.#handleConnectionStateChange()
+
+    connection.ontrack = ({ streams }) => {
+      for (const stream of streams) {
+        this.#streams.addRemoteStream(stream)
+      }
+    }
+
+    return connection
   }
 
   #setTheirStreams(streams: readonly ListedStream[]): void {
@@ -187,7 +216,8 @@ export class Call {
   // ---- the machine's effects --------------------------------------------------------------------
 
   #dispatch(input: CallInput<OutgoingStreams>): void {
-    for (const effect of this.#machine.receive(input, this.#connection.snapshot)) {
+    const snapshot = this.#connection && toSnapshot(this.#connection)
+    for (const effect of this.#machine.receive(input, snapshot)) {
       this.#perform(effect)
     }
   }
@@ -198,7 +228,7 @@ export class Call {
       return this.#sendSignal({})
     }
 
-    const connection = this.#connection.current
+    const connection = this.#connection
     if (connection === undefined) {
       return
     }
@@ -213,12 +243,88 @@ export class Call {
         return
 
       case 'start':
-        void this.#connection
-          .runOperation(connection, effect.operation)
+        void this.#runOperation(connection, effect.operation)
           .catch((error) => this.#reportFailure(error))
           .then(() => this.#dispatch({ kind: 'operationSettled' }))
         return
     }
+  }
+
+  /** Rejects with a `MalformedSignalError` if the failure is the peer's fault. */
+  async #runOperation(
+    connection: RTCPeerConnection,
+    operation: CallOperation<OutgoingStreams>,
+  ): Promise<void> {
+    switch (operation.kind) {
+      case 'updateTracks':
+        return this.#tracks.update(connection, operation.outgoing)
+
+      case 'addCandidate':
+        return this.#addCandidate(connection, operation)
+
+      case 'acceptAnswer':
+        this.#setTheirStreams(operation.theirStreams)
+        return connection.setRemoteDescription(operation.description).catch(throwMalformedSignal)
+
+      case 'answer': {
+        const { theirStreams, description, needsNewConnection } = operation
+        this.#setTheirStreams(theirStreams)
+        return needsNewConnection
+          ? this.#answerOnNewConnection(connection, description)
+          : this.#answer(connection, description)
+      }
+
+      case 'restartIce':
+        connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
+        return connection.restartIce()
+
+      case 'requestIceRestart':
+        connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
+        return this.#sendSignal({ needsIceRestart: true })
+    }
+  }
+
+  async #addCandidate(
+    connection: RTCPeerConnection,
+    { candidate, mayFail }: { candidate: object; mayFail: boolean },
+  ): Promise<void> {
+    try {
+      await connection.addIceCandidate(candidate)
+    } catch (error) {
+      // A candidate may fail if it belongs to an offer that we have ignored.
+      if (!mayFail) {
+        throwMalformedSignal(error)
+      }
+    }
+  }
+
+  async #answer(connection: RTCPeerConnection, offer: RTCSessionDescriptionInit): Promise<void> {
+    try {
+      // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
+      const sdp = withCurrentRole(offer.sdp ?? '', connection)
+      await connection.setRemoteDescription({ type: 'offer', sdp })
+    } catch (error) {
+      throwMalformedSignal(error)
+    }
+
+    await connection.setLocalDescription()
+    this.#sendDescription(connection.localDescription)
+  }
+
+  /**
+   * Used when both sides have made their first offer at once. Answering would roll back ours, after
+   * which Chromium sometimes never connects, so we replace the connection instead.
+   */
+  async #answerOnNewConnection(
+    old: RTCPeerConnection,
+    offer: RTCSessionDescriptionInit,
+  ): Promise<void> {
+    const connection = this.#createConnection(old.getConfiguration())
+    old.close()
+    this.#tracks.moveTo(connection)
+
+    await this.#answer(connection, offer)
+    await this.#tracks.scaleVideos()
   }
 
   async #offer(connection: RTCPeerConnection): Promise<void> {
@@ -272,18 +378,23 @@ export class Call {
    * open after the last stream has been removed, but a call without streams is never reported.
    */
   #updateBlockageWatch(): void {
-    if (!this.#streams.hasStreams || this.#connection.isConnected) {
+    if (!this.#streams.hasStreams || this.#isConnected) {
       this.#blockageWatch.clear()
-    } else if (this.#connection.current?.localDescription) {
+    } else if (this.#connection?.localDescription) {
       this.#blockageWatch.start()
     }
   }
 
   #findBlockedReason(): CallBlockedReason {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
-    const connection = this.#connection.current
+    const connection = this.#connection
     return connection === undefined ? 'no-answer' : diagnoseBlockage(connection, expectsTurn)
   }
+}
+
+function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
+  const { signalingState, connectionState, remoteDescription } = connection
+  return { signalingState, connectionState, hasRemoteDescription: remoteDescription !== null }
 }
 
 function toListedStream({ stream, room, metadata }: SharedStream): ListedStream {

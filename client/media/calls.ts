@@ -1,14 +1,13 @@
-// Decides which endpoints (the tabs or processes of peers) receive which media streams. There is
-// one `Call` (call.ts) for each endpoint that we send to or receive from. *Signals* are the
-// messages that negotiate a call.
+// Decides which endpoints receive which media streams. There is one `Call` (call.ts) for each
+// endpoint that we send to or receive from.
 //
 // `share` registers a stream from `call.share()`, and `receive` routes a signal to its call.
 // Whenever streams, tracks or members change, `updateCalls` brings all calls up to date.
 
+import { KeyedRateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { EarlySignals } from '../../protocol/media/early-signals.ts'
-import { RestartLimit } from '../../protocol/media/restart-limit.ts'
+import { EarlySignals, RESTART_RATE, RESTARTING_PEERS_MAX } from '../../protocol/media/signals.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
 import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
@@ -31,7 +30,7 @@ export class Calls {
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
   readonly #earlySignals = new EarlySignals<Endpoint>()
-  readonly #restartLimit = new RestartLimit()
+  readonly #restarts = new KeyedRateLimiter(RESTARTING_PEERS_MAX)
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
@@ -102,7 +101,7 @@ export class Calls {
     }
 
     // The peer has begun a new call, so we replace ours, within a rate limit.
-    if (!this.#restartLimit.tryRestart(from.id, nowMs())) {
+    if (!this.#restarts.take(from.id, RESTART_RATE, 1, nowMs()).ok) {
       return this.#host.report.dropped('rate-limited')
     }
 

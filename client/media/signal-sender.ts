@@ -1,4 +1,4 @@
-// Sends the *signals* that negotiate a call over the link to the other end. A link refuses messages
+// Sends the signals that negotiate a call over the link to the other end. A link refuses messages
 // while its queue is full. Nothing else would repeat a refused answer or ICE candidate, so this
 // class holds it, together with all later signals, and tries again in the same order.
 

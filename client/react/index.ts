@@ -1,15 +1,24 @@
 // The React hooks, which applications import from `waypost/react`.
 
-export { useRetry, useWaypost, WaypostProvider, type WaypostProviderProps } from './provider.ts'
-export type { FileTransfer } from './transfer-list.ts'
-export type { HookError, ListStatus } from './types.ts'
+export {
+  useRetry,
+  useStatus,
+  useWaypost,
+  WaypostProvider,
+  type WaypostProviderProps,
+} from './provider.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
-export { useChannel } from './use-channel.ts'
 export { useContent, useDocument, useDocuments, usePrivateDocument } from './use-documents.ts'
-export { useListener, useValue } from './use-events.ts'
-export { type FollowList, useList } from './use-list.ts'
-export { usePeers, usePeople, usePresence, useSelf } from './use-presence.ts'
-export { useHost, useRoom } from './use-room.ts'
-export { useStatus } from './use-status.ts'
+export { type FollowList, type ListStatus, useList } from './use-list.ts'
+export {
+  useChannel,
+  useHost,
+  usePeers,
+  usePeople,
+  usePresence,
+  useRoom,
+  useSelf,
+} from './use-room.ts'
 export { useTopic } from './use-topic.ts'
-export { useTransfers } from './use-transfers.ts'
+export { type FileTransfer, useTransfers } from './use-transfers.ts'
+export { type HookError, useListener, useValue } from './values.ts'

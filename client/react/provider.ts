@@ -16,7 +16,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import { oncePer } from '../core/index.ts'
 import { ClientHandle, delayClientUntil, isOnDevice, openTabChannel } from '../core/internals.ts'
-import { type ClientOptions, createClient, type Waypost } from '../index.ts'
+import { type ClientOptions, createClient, type Status, type Waypost } from '../index.ts'
 import { type CachedHandle, type HandleRequest, isInUse, retryClosed } from './cached-handle.ts'
 import { useCachedHandle } from './use-handle.ts'
 import { neverChanges, useSelected, watchState } from './values.ts'
@@ -241,4 +241,33 @@ export function useRetry(): () => void {
 
   // A client with the option `token` stays open when its login has ended.
   return useCallback(() => retryClosed(waypost, waypost.status().error !== undefined), [waypost])
+}
+
+/**
+ * Measurements, such as round-trip times and the number of unsent messages, change without an
+ * event. We read them at this interval.
+ */
+const STATUS_POLL_INTERVAL_MS = 1_000
+
+function watchStatus(client: Waypost, onChange: () => void) {
+  const timer = setInterval(onChange, STATUS_POLL_INTERVAL_MS)
+  return [client.on('status', onChange), () => clearInterval(timer)]
+}
+
+/**
+ * Returns the client's status, or the part of it that `select` returns.
+ *
+ * @example
+ * const isOnline = useStatus((status) => status.online)
+ */
+export function useStatus<Selected = Omit<Status, 'report'>>(
+  select?: (status: Status) => Selected,
+): Selected {
+  const withoutReport = ({ report: _, ...status }: Status) => status as Selected
+  const read = select ?? withoutReport
+
+  return useSelected(useClient('useStatus'), {
+    watch: watchStatus,
+    select: (source) => read(source.status()),
+  }) as Selected
 }

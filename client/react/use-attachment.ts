@@ -1,13 +1,12 @@
-// Downloads an *attachment*, a file that is stored on the edge, while a component is mounted. The
-// hook creates an object URL for the file, and revokes it afterwards.
+// Downloads an attachment while a component is mounted. The hook creates an object URL for the
+// file, and revokes it afterwards.
 
 import { useCallback, useEffect, useState } from 'react'
 import type { Attachment } from '../attachments.ts'
 import { loadCode } from '../core/index.ts'
 import type { Waypost } from '../index.ts'
 import { useClient } from './provider.ts'
-import type { HookError } from './types.ts'
-import { useSelected } from './values.ts'
+import { type HookError, useSelected } from './values.ts'
 
 /** The second result of `useAttachment`. */
 export interface AttachmentStatus {

@@ -14,11 +14,9 @@ import type {
   SharedDocument,
 } from '../documents/index.ts'
 import { ClientContext, useClient } from './provider.ts'
-import type { ListStatus } from './types.ts'
-import { useValue } from './use-events.ts'
 import { useFeatureHandle } from './use-handle.ts'
-import { type FollowList, useList } from './use-list.ts'
-import { useSelected } from './values.ts'
+import { type FollowList, type ListStatus, useList } from './use-list.ts'
+import { useSelected, useValue } from './values.ts'
 
 const loadDocuments = () => loadCode(() => import('../documents/index.ts'))
 

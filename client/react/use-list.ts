@@ -4,8 +4,19 @@ import { useCallback, useEffect, useState } from 'react'
 import type { Waypost } from '../core/index.ts'
 import { keepTrying } from '../core/internals.ts'
 import { useClient } from './provider.ts'
-import type { HookError, ListStatus } from './types.ts'
 import { waitUntilReady } from './use-handle.ts'
+import type { HookError } from './values.ts'
+
+/** The second result of the hooks that return a list. */
+export interface ListStatus {
+  /**
+   * Why the list may be out of date. The hook keeps the previous list, and retries if the failure
+   * is temporary.
+   */
+  readonly error: HookError | undefined
+  /** Loads the list again. */
+  refresh(): void
+}
 
 /** Calls `show` with each version of a list, until the signal is aborted. */
 export type FollowList<Item> = (

@@ -3,8 +3,8 @@
 import { loadCode } from '../core/index.ts'
 import type { Topic, TopicOptions } from '../topics/index.ts'
 import { useClient } from './provider.ts'
-import { useValue } from './use-events.ts'
 import { useFeatureHandle } from './use-handle.ts'
+import { useValue } from './values.ts'
 
 /**
  * Subscribes to a topic while the component is mounted, and re-renders when its `state`, `error` or

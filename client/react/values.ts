@@ -1,9 +1,17 @@
-// Reads changing values into React. Waypost's objects are mutable, so components never compare
-// them. Each hook selects plain data from its source instead, and keeps the previous result for as
-// long as the new one has the same content.
+// Reads the events and the changing values of Waypost's objects into React. Those objects are
+// mutable, so components never compare them. Each hook selects plain data from its source instead,
+// and keeps the previous result for as long as the new one has the same content.
 
 import { useEffect, useMemo, useRef, useSyncExternalStore } from 'react'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { getOpenHandle } from '../core/internals.ts'
+import type { On } from '../index.ts'
+
+/**
+ * Usually a `WaypostError`. Invalid arguments are reported as a `TypeError` or `RangeError`, which
+ * have no `code`.
+ */
+export type HookError = Error & Partial<Pick<WaypostError, 'code' | 'reason' | 'hint'>>
 
 /** Calls `onChange` whenever the source may have changed. Returns functions that unsubscribe. */
 type Watch<Source> = (source: Source, onChange: () => void) => readonly (() => void)[]
@@ -130,4 +138,49 @@ export function useLatest<Value>(value: Value): { readonly current: Value } {
   })
 
   return latest
+}
+
+// ---- the application's hooks --------------------------------------------------------------------
+
+/**
+ * Listens to an event of a client, a room, a channel or any other handle while the component is
+ * mounted. The listener may be a new function in each render.
+ *
+ * @example
+ * const [lines, setLines] = useState<string[]>([])
+ * useListener(room.channel<string>('chat'), 'message', (text) =>
+ *   setLines((lines) => [...lines, text]),
+ * )
+ */
+export function useListener<Events, Name extends keyof Events>(
+  source: { readonly on: On<Events> } | undefined,
+  event: Name,
+  listener: Events[Name],
+): void {
+  const latest = useLatest(listener as (...args: unknown[]) => unknown)
+
+  useEffect(() => {
+    const callLatest = (...args: unknown[]) => latest.current(...args)
+    return source?.on(event, callLatest as Events[Name])
+  }, [source, event, latest])
+}
+
+/**
+ * Returns a value that is read from a handle, and reads it again at each `event`. The component
+ * re-renders only if the value's content has changed.
+ *
+ * @example
+ * const count = useValue(room, 'unapproved', ({ unapproved }) => unapproved.length)
+ */
+export function useValue<Events, Source, Value>(
+  source: (Source & { readonly on: On<Events> }) | undefined,
+  event: NoInfer<keyof Events & string>,
+  select: (source: Source) => Value,
+): Value | undefined {
+  return useSelected(source, {
+    // `onChange` ignores its arguments, so it fits every event, which TypeScript cannot tell.
+    watch: (source, onChange) => [source.on(event, onChange as never)],
+    watchKey: event,
+    select,
+  })
 }

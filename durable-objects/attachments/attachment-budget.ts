@@ -1,6 +1,6 @@
-// The service that limits how much storage attachments (files that clients upload to the edge) may
-// use in each network. stored-attachment.ts calls `chargeChunk` before it stores a chunk, and
-// `release` when it deletes a file. The rules are in protocol/attachments/budget.ts.
+// The service that limits how much storage attachments may use in each network.
+// stored-attachment.ts calls `chargeChunk` before it stores a chunk, and `release` when it deletes
+// a file. The rules are in protocol/attachments/budget.ts.
 //
 // We record what each attachment was charged, so that a repeated call neither charges nor credits
 // it twice. Those records also serve as the list of all attachments.
@@ -14,7 +14,7 @@ import {
   type UploadTotals,
   uploadCost,
 } from '../../protocol/attachments/budget.ts'
-import { chunkIndexes } from '../../protocol/attachments/layout.ts'
+import { chunkIndexes } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentBudgetService,
   type AttachmentEntry,

@@ -1,13 +1,12 @@
-// The service that stores one attachment, which is a file that a client has uploaded in encrypted
-// chunks. A header records the file's state and when it expires, and an alarm deletes it then. Each
-// chunk is charged to the budget in attachment-budget.ts before it is stored.
+// The service that stores one attachment. A header records the file's state and when it expires,
+// and an alarm deletes it then. Each chunk is charged to the budget in attachment-budget.ts before
+// it is stored.
 //
 // Every attachment starts with an expiry, so an abandoned upload cleans itself up. When the file is
-// added to a shared document, that document calls `cancelExpiry`, and becomes
-// responsible for deleting the file.
+// added to a shared document, that document calls `cancelExpiry`, and becomes responsible for
+// deleting the file.
 
-import { chunkIndexes } from '../../protocol/attachments/layout.ts'
-import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
+import { chunkIndexes, UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentBudgetService,
   type AttachmentService,

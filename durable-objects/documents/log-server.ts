@@ -22,8 +22,9 @@ import {
   isRosterEntry,
   type LogEntry,
   needsSendRight,
+  readBlobName,
+  readLogPosition,
 } from '../../protocol/documents/entry.ts'
-import { readBlobName, readLogPosition } from '../../protocol/documents/entry-bodies.ts'
 import {
   type AppendRequest,
   DENIALS,
@@ -53,10 +54,16 @@ import {
   type RosterSlot,
   slotKind,
 } from '../../protocol/documents/roster-slot.ts'
-import type { KeyStatus, LogCaller, LogClient } from './log-client.ts'
+import {
+  addUploadPart,
+  type KeyStatus,
+  type LogCaller,
+  type LogClient,
+  matchesBlobName,
+  takeUpload,
+} from './log-client.ts'
 import { LogStore, type Rows, storageCost, storedBytes } from './log-store.ts'
 import { isPrepaidRemoval, mayUseReserve, runCost, unpaidEnvelopeBytes } from './roster-costs.ts'
-import { addUploadPart, matchesBlobName, takeUpload } from './uploads.ts'
 
 /** Encryption overhead allowed for in a live frame: the nonce, tag, MAC and signature. */
 const SEAL_OVERHEAD_BYTES = 128

@@ -18,16 +18,14 @@ import {
   encodedSize,
   encodeLogEntry,
   isCoveredBy,
-  type LogEntry,
-  parseLogEntry,
-  splitIntoRuns,
-} from '../../protocol/documents/entry.ts'
-import {
   LOG_START,
+  type LogEntry,
   type LogPosition,
+  parseLogEntry,
   readBlobName,
   readLogPosition,
-} from '../../protocol/documents/entry-bodies.ts'
+  splitIntoRuns,
+} from '../../protocol/documents/entry.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'

@@ -5,15 +5,12 @@
 // The edge's general budget assumes that data expires. A document's attachments stay for as long as
 // the document does, so this ledger counts stored bytes until they have really been deleted. A cost
 // is an `Amount`: the database rows that are written, and the bytes that are stored.
-//
-// A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
-// to. It is identified by a number.
 
 import type { Scales } from '../core/edge/budget/limits.ts'
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
-import { chunkIndexes, sealedLength } from './layout.ts'
+import { chunkIndexes, sealedLength } from './limits.ts'
 
 const MB = 1_000_000
 

@@ -1,6 +1,7 @@
-// Limits of attachments, at the edge and in the client.
+// Limits of attachments, at the edge and in the client, and how a file is divided into chunks.
 
 import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
+import { SIZES } from '../core/crypto/suite.ts'
 
 /** Each chunk is one request and one stored row, so a photo of 3 MB takes six requests. */
 export const CHUNK_BYTES = 512 * KIB
@@ -25,3 +26,21 @@ export const ATTACHMENT_TTL_MAX_MS = 30 * DAY_MS
 
 /** The id is random, and long enough that nobody can guess it. */
 export const ATTACHMENT_ID_BYTES = 16
+
+// ---- chunks -------------------------------------------------------------------------------------
+
+/** Each encrypted chunk also holds the hash of the next one, and a tag. */
+export const CHUNK_OVERHEAD_BYTES = SIZES.hash + SIZES.tag
+
+/** An empty file has one empty chunk. */
+export function chunkCount(size: number): number {
+  return Math.max(1, Math.ceil(size / CHUNK_BYTES))
+}
+
+export function chunkIndexes(size: number): number[] {
+  return Array.from({ length: chunkCount(size) }, (_, index) => index)
+}
+
+export function sealedLength(size: number, index: number): number {
+  return Math.min(CHUNK_BYTES, size - index * CHUNK_BYTES) + CHUNK_OVERHEAD_BYTES
+}

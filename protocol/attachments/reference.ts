@@ -1,6 +1,5 @@
-// Validates a *reference*: the JSON value with which users share an attachment. It holds the file's
-// location, key and hash. References come from other users, so no field can be trusted: the ids
-// become parts of a URL, and the name and the type end up in the page.
+// Validates the reference of an attachment. References come from other users, so no field can be
+// trusted: the ids become parts of a URL, and the name and the type end up in the page.
 
 import { fromBase64url } from '../core/base/encoding.ts'
 import { inertType, safeFileName } from '../core/base/file-labels.ts'

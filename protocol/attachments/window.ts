@@ -1,4 +1,4 @@
-// Decides how many chunks a client may have in flight in one direction, which is its *window*.
+// Decides how many chunks a client may have in flight in one direction.
 //
 // Several chunks hide the round trips of a fast link. On a slow link they gain nothing, and each
 // takes so much longer that it could time out. So the window starts at one chunk, and grows only

@@ -10,10 +10,13 @@
 //   leaves them out, the first writer whose wait ends becomes the leader.
 // - If an edit stays out of the log, for example because its author has crashed, any writer
 //   *adopts* it, because its own edits may depend on it.
+//
+// A writer also *repairs* a checkpoint from which a dishonest writer has left content out, by
+// appending that content again. Each entry counts against its writer's storage budget, which others
+// could use up in these three ways. So each has a daily allowance.
 
-import { NEVER } from '../core/base/units.ts'
-import { DailyAllowances } from './daily-allowances.ts'
-import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, DOCUMENT_RETRY_MS } from './limits.ts'
+import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
+import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
 
 /** Even an edit that is due waits this long, so that the next few can share its entry. */
 export const APPEND_DELAY_MS = 300
@@ -29,6 +32,9 @@ const LEADER_JITTER_MS = 4_000
 const LONG_AGO_MS = 0
 /** As the deadline for `takeOverEdits`, this selects even the edits that are not overdue. */
 const ALL_EDITS = Number.POSITIVE_INFINITY
+
+const CARRIED_BYTES_PER_DAY = 4 * MIB
+const REPAIRED_BYTES_PER_DAY = 4 * MIB
 
 /** A pending edit, as far as the schedule is concerned. */
 export interface WaitingEdit {
@@ -47,11 +53,6 @@ export function isInNextEntry({ adoptAtMs }: WaitingEdit): boolean {
 }
 
 export class AppendSchedule {
-  /**
-   * Each entry uses up our storage budget. So there are daily limits on the bytes that we carry,
-   * on the bytes that we adopt, and on the number of entries with adopted edits.
-   */
-  readonly allowances = new DailyAllowances()
   /** The edits that are not in the log yet: ours, and the live edits of other writers. */
   readonly #edits: ReadonlySet<WaitingEdit>
   readonly #jitter: number
@@ -61,6 +62,11 @@ export class AppendSchedule {
   #othersWriteUntilMs = 0
   /** No entry is due before this time, because of our last append. */
   #pausedUntilMs = 0
+  /** How much of each allowance has been used. They are renewed together, by `#startDayIfDue`. */
+  #today = newDay(0)
+  /** A repair is part of our next entry, so we append nothing at all until this time. */
+  #repairsPausedUntilMs = 0
+  #epoch = 0
 
   /** `jitter` is a random number from 0 to 1, which keeps writers from acting at the same time. */
   constructor(edits: ReadonlySet<WaitingEdit>, jitter: number) {
@@ -86,14 +92,12 @@ export class AppendSchedule {
 
     // A follower gives the leader time to carry its edits. One that may carry nothing more today
     // waits longest, so that another writer becomes the next leader.
-    const jitter = this.allowances.mayCarry ? this.#jitter : 1
+    const jitter = this.#mayCarry ? this.#jitter : 1
     const waitMs = isFollower ? LEADER_WAIT_MS + jitter * LEADER_JITTER_MS : 0
 
     const dueAtMs = Math.min(oldestSentAtMs + waitMs, firstAdoptionAtMs)
 
-    // If a snapshot of the log omits content, our next entry *repairs* it by appending that content
-    // again. After too many repairs in a day, that entry has to wait.
-    return Math.max(dueAtMs, this.#pausedUntilMs, this.allowances.repairsPausedUntilMs)
+    return Math.max(dueAtMs, this.#pausedUntilMs, this.#repairsPausedUntilMs)
   }
 
   /**
@@ -118,18 +122,18 @@ export class AppendSchedule {
   /** Chooses the edits of other writers for the entry that is about to be appended. */
   fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
     const edits = [...this.#edits]
-    const shouldCarry = this.#isCrowded && this.allowances.mayCarry && edits.some(isInNextEntry)
+    const shouldCarry = this.#isCrowded && this.#mayCarry && edits.some(isInNextEntry)
 
     if (shouldCarry) {
-      const carriedBytes = takeOverEdits(edits, ALL_EDITS)
-      this.allowances.recordCarried(carriedBytes)
+      this.#today.carriedBytes += takeOverEdits(edits, ALL_EDITS)
       return
     }
 
     // We adopt only the edits that are overdue, unless the entry is urgent.
     const adoptedBytes = takeOverEdits(edits, isUrgent ? ALL_EDITS : nowMs)
     if (adoptedBytes > 0) {
-      this.allowances.recordAdopted(adoptedBytes)
+      this.#today.adoptedBytes += adoptedBytes
+      this.#today.adoptedEntries += 1
     }
   }
 
@@ -144,7 +148,7 @@ export class AppendSchedule {
 
   /** The edge has answered our append. */
   recordAppend(nowMs: number, { isRefused }: { isRefused: boolean }): void {
-    this.#isLeader = !isRefused && this.allowances.mayCarry
+    this.#isLeader = !isRefused && this.#mayCarry
     this.#pausedUntilMs = nowMs + (isRefused ? DOCUMENT_RETRY_MS : APPEND_PERIOD_MS)
   }
 
@@ -170,7 +174,8 @@ export class AppendSchedule {
       }
     }
 
-    return this.allowances.mayAdopt(bytes, nowMs)
+    this.#startDayIfDue(nowMs)
+    return this.#today.adoptedBytes + bytes <= ADOPTED_PER_DAY.bytes
   }
 
   /**
@@ -181,7 +186,8 @@ export class AppendSchedule {
     // Once we reach today's limit on entries with adopted edits, we round the time up. All edits
     // that arrive in the same `ADOPT_BATCH_MS` then share one entry.
     const nextBatchAtMs = Math.ceil(nowMs / ADOPT_BATCH_MS) * ADOPT_BATCH_MS
-    const waitFromMs = this.allowances.hasAdoptionEntriesLeft ? Math.ceil(nowMs) : nextBatchAtMs
+    const hasEntriesLeft = this.#today.adoptedEntries < ADOPTED_PER_DAY.entries
+    const waitFromMs = hasEntriesLeft ? Math.ceil(nowMs) : nextBatchAtMs
 
     const leaderDelayMs = this.#isCrowded ? LEADER_JITTER_MS : 0
     const delayMs = ADOPT_DELAY_MS * (1 + this.#jitter) + leaderDelayMs
@@ -196,6 +202,49 @@ export class AppendSchedule {
   adoptOverdue(nowMs: number): void {
     takeOverEdits(this.#edits, nowMs)
   }
+
+  // ---- the daily allowances ---------------------------------------------------------------------
+
+  get #mayCarry(): boolean {
+    return this.#today.carriedBytes < CARRIED_BYTES_PER_DAY
+  }
+
+  isRepairPaused(nowMs: number): boolean {
+    return nowMs < this.#repairsPausedUntilMs
+  }
+
+  /**
+   * Call this when a checkpoint has left out `bytes` of content. It counts their repair against the
+   * allowance, and pauses repairs for the rest of the day if that was already used up.
+   */
+  recordOmission(bytes: number, nowMs: number): void {
+    this.#startDayIfDue(nowMs)
+
+    // We check before we count, so that even a repair larger than the whole allowance is possible.
+    if (this.#today.repairedBytes >= REPAIRED_BYTES_PER_DAY) {
+      this.#repairsPausedUntilMs = this.#today.sinceMs + DAY_MS
+    }
+
+    this.#today.repairedBytes += bytes
+  }
+
+  /**
+   * The document's epoch increases when its key is replaced to shut a member out. That member may
+   * be the author of the incomplete checkpoints, so we allow repairs again.
+   */
+  setEpoch(epoch: number): void {
+    if (epoch > this.#epoch) {
+      this.#epoch = epoch
+      this.#repairsPausedUntilMs = 0
+      this.#today.repairedBytes = 0
+    }
+  }
+
+  #startDayIfDue(nowMs: number): void {
+    if (nowMs >= this.#today.sinceMs + DAY_MS) {
+      this.#today = newDay(nowMs)
+    }
+  }
 }
 
 /** Takes the other writers' edits that are due by then into our next entry. Returns their size. */
@@ -209,4 +258,8 @@ function takeOverEdits(edits: Iterable<WaitingEdit>, dueByMs: number): number {
   }
 
   return bytes
+}
+
+function newDay(sinceMs: number) {
+  return { sinceMs, adoptedBytes: 0, adoptedEntries: 0, carriedBytes: 0, repairedBytes: 0 }
 }

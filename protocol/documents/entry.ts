@@ -1,5 +1,5 @@
-// The layout of a document's signed entries. The roster and the log share the type `LogEntry`.
-// entry-bodies.ts has the bodies of the different kinds.
+// The layout of a document's signed entries, and of their bodies. The roster and the log share the
+// type `LogEntry`.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -170,3 +170,54 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
  */
 export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
   ['create', 'invite', 'add', 'remove', 'delete', 'undelete', 'group'].includes(kind)
+
+// ---- bodies -------------------------------------------------------------------------------------
+
+const hash = t.bytes(SIZES.hash)
+
+/** A position in a log. The digest is a running hash of all entries up to `seq`. */
+const POSITION = t.record({ seq: t.u32, digest: hash })
+export type LogPosition = t.Infer<typeof POSITION>
+
+export const LOG_START: LogPosition = { seq: 0, digest: ZERO_HASH }
+
+const BLOB_NAME = t.record({ hash, length: t.u32 })
+const CHECKPOINT = t.record({ blob: BLOB_NAME, position: POSITION })
+
+/** The hash and the size of a blob, which holds data that is too large for an entry. */
+export type BlobName = t.Infer<typeof BLOB_NAME>
+
+export function largeEditBody(blob: BlobName): Uint8Array {
+  return t.encode(BLOB_NAME, blob)
+}
+
+/** `position` is that of the last entry that the checkpoint replaces. */
+export function checkpointBody(blob: BlobName, position: LogPosition): Uint8Array {
+  return t.encode(CHECKPOINT, { blob, position })
+}
+
+/** Works for a large edit and for a checkpoint, whose bodies both begin with the blob's name. */
+export const readBlobName = ({ body }: EntryFields): BlobName =>
+  t.decode(t.extensible(BLOB_NAME), body)
+
+/** Returns the log position at which a checkpoint ends. */
+export const readLogPosition = ({ body }: EntryFields): LogPosition =>
+  t.decode(CHECKPOINT, body).position
+
+const MEMBER_RECORD = t.record({
+  id: hash,
+  signingKey: t.bytes(SIZES.signaturePublicKey),
+  sealingKey: t.bytes(SIZES.kemPublicKey),
+  /** The hash of the key that opens the document's socket. */
+  accessHash: hash,
+})
+
+/** The public keys of a member or an invitation. */
+export type MemberRecord = t.Infer<typeof MEMBER_RECORD>
+
+export const encodeMemberRecord = (record: MemberRecord): Uint8Array =>
+  t.encode(MEMBER_RECORD, record)
+
+// These two take their field from a `Reader` of a roster entry's body.
+export const readMemberRecord = MEMBER_RECORD.read
+export const readRole = t.oneOf(...ROLES).read

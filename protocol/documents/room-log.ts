@@ -1,9 +1,6 @@
 // What the application's server gets when it reads a room's document.
-//
-// The edge stores a document as a *log* of edits. When that grows long, the edge asks for a
-// *checkpoint*, which is a snapshot that replaces the log's beginning.
 
-import type { LogPosition } from './entry-bodies.ts'
+import type { LogPosition } from './entry.ts'
 
 export interface DocumentLog {
   /** The decrypted checkpoint and entries. Any of them may be malformed or harmful. */

@@ -5,8 +5,13 @@
 
 import { equalBytes, type Reader } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { type EntryFields, type EntryKind, isLowerRole } from './entry.ts'
-import { readMemberRecord, readRole } from './entry-bodies.ts'
+import {
+  type EntryFields,
+  type EntryKind,
+  isLowerRole,
+  readMemberRecord,
+  readRole,
+} from './entry.ts'
 import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
 import {
   type EnvelopeLocation,
@@ -189,7 +194,7 @@ function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChang
   const ended = existing ? [existing] : []
 
   // The member signs the public key that its envelopes are encrypted to. That proof may be missing
-  // if an earlier slot of the member had the same key. crypto/member-proofs.ts checks this.
+  // if an earlier slot of the member had the same key. crypto/signatures.ts checks this.
   const hasProof = body.remaining > 0
   const proof = body.bytes(hasProof ? SIZES.signature : 0)
 

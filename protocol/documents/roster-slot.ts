@@ -1,8 +1,7 @@
 // The records of a document's roster (roster.ts): its slots and epochs, and the changes to them.
 
 import { SECOND_MS } from '../core/base/units.ts'
-import type { DocumentRole } from './entry.ts'
-import type { MemberRecord } from './entry-bodies.ts'
+import type { DocumentRole, MemberRecord } from './entry.ts'
 import { INVITATION_LIFETIME_MS } from './limits.ts'
 
 interface Invitation {
@@ -62,7 +61,7 @@ export interface RosterChange {
   readonly ended?: readonly RosterSlot[]
   /** In a document's first entry, the salt from which the document's id is derived. */
   readonly salt?: Uint8Array
-  /** The new member's own signature, which crypto/member-proofs.ts checks. */
+  /** The new member's own signature, which crypto/signatures.ts checks. */
   readonly proof?: Uint8Array
   /** Set if the entry starts a new epoch. */
   readonly rotation?: KeyRotation

@@ -477,7 +477,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
 
     this.#edgeRosterVersion = page.rosterVersion
-    this.#schedule.allowances.setEpoch(roster.epoch)
+    this.#schedule.setEpoch(roster.epoch)
 
     if (roster.isDeleted) {
       return yield* this.#handleDeletion()
@@ -521,7 +521,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
     // We append again whatever the checkpoint has left out, but only so much per day.
     if (omittedBytes > 0) {
-      this.#schedule.allowances.recordOmission(omittedBytes, this.#nowMs)
+      this.#schedule.recordOmission(omittedBytes, this.#nowMs)
     }
 
     // Another writer may have appended the edits that the edge had refused.
@@ -880,7 +880,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
     // Any entry would contain the repair too, so we append nothing while repairs are paused.
     const isDue = this.#hasEditsToAppend && (isUrgent || this.#nextEntryAtMs <= this.#nowMs)
-    if (!isDue || schedule.allowances.isRepairPaused(this.#nowMs)) {
+    if (!isDue || schedule.isRepairPaused(this.#nowMs)) {
       return false
     }
 
@@ -1108,7 +1108,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return hasOwnEdits && this.#members.role === 'read' ? writeAccess : undefined
     }
 
-    return this.#schedule.allowances.isRepairPaused(this.#nowMs) ? 'quota' : this.#writeProblem
+    return this.#schedule.isRepairPaused(this.#nowMs) ? 'quota' : this.#writeProblem
   }
 
   /**

@@ -2,8 +2,12 @@
 
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { type ClosedDocument, planRound } from '../../protocol/documents/background-round.ts'
-import { BackgroundSchedule, type RoundOutcome } from '../../protocol/documents/background-sync.ts'
+import {
+  BackgroundSchedule,
+  type ClosedDocument,
+  planRound,
+  type RoundOutcome,
+} from '../../protocol/documents/background-sync.ts'
 import { DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 
 const TODAY = 1_000

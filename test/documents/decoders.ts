@@ -3,13 +3,15 @@
 
 import { parseUrl } from '../../client/documents/document-url.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
-import { type EntryFields, type LogEntry, parseLogEntry } from '../../protocol/documents/entry.ts'
 import {
+  type EntryFields,
+  type LogEntry,
+  parseLogEntry,
   readBlobName,
   readLogPosition,
   readMemberRecord,
   readRole,
-} from '../../protocol/documents/entry-bodies.ts'
+} from '../../protocol/documents/entry.ts'
 import {
   ENTRY_LIST,
   parseDocumentFrame,
@@ -65,7 +67,7 @@ function rosterAfter(bytes: Uint8Array) {
 
 export const decoders: Decoders = {
   'protocol/documents/entry.ts': { parseLogEntry },
-  'protocol/documents/entry-bodies.ts': {
+  'protocol/documents/entry.ts': {
     readBlobName: (body) => readBlobName({ body } as EntryFields),
     readLogPosition: (body) => readLogPosition({ body } as EntryFields),
     memberRecord: (bytes) => {

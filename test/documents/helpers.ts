@@ -8,7 +8,7 @@ import type { ReadyWaypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { LOG_START } from '../../protocol/documents/entry-bodies.ts'
+import { LOG_START } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   encodeReadFrame,

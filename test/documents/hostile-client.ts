@@ -10,14 +10,14 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { deriveDocumentKey } from '../../protocol/documents/crypto/derive-key.ts'
-import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { deriveDocumentKey, type MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import {
   checkpointBody,
+  encodeLogEntry,
   LOG_START,
+  type LogEntry,
   type LogPosition,
-} from '../../protocol/documents/entry-bodies.ts'
+} from '../../protocol/documents/entry.ts'
 import {
   documentFrame,
   encodeReadFrame,

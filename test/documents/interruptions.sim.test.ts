@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { ReadyDocument } from '../../client/documents/index.ts'
-import type { LogPosition } from '../../protocol/documents/entry-bodies.ts'
+import type { LogPosition } from '../../protocol/documents/entry.ts'
 import {
   type DocumentCopy,
   listNames,

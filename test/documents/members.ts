@@ -15,11 +15,12 @@ import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type DocumentRole,
   type EntryKind,
+  encodeMemberRecord,
   type LogEntry,
+  type MemberRecord,
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { encodeMemberRecord, type MemberRecord } from '../../protocol/documents/entry-bodies.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { fixedSuite } from '../core/crypto/golden.ts'

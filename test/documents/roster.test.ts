@@ -8,11 +8,11 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   type DocumentRole,
   type EntryKind,
+  encodeMemberRecord,
   type LogEntry,
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { encodeMemberRecord } from '../../protocol/documents/entry-bodies.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'

@@ -11,10 +11,11 @@ import {
   type EntryKind,
   encodedSize,
   encodeLogEntry,
+  LOG_START,
   type LogEntry,
+  type LogPosition,
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
-import { LOG_START, type LogPosition } from '../../protocol/documents/entry-bodies.ts'
 import {
   documentFrame,
   parseDocumentFrame,

@@ -14,15 +14,13 @@ import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type EntryKind,
   encodeLogEntry,
+  encodeMemberRecord,
   KEY_ENVELOPE_BYTES,
+  LOG_START,
   type LogEntry,
+  type MemberRecord,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import {
-  encodeMemberRecord,
-  LOG_START,
-  type MemberRecord,
-} from '../../protocol/documents/entry-bodies.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
 import { suiteOf } from '../core/crypto/suites.ts'

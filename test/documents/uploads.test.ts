@@ -4,8 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
-import type { LogClient } from '../../durable-objects/documents/log-client.ts'
-import { addUploadPart } from '../../durable-objects/documents/uploads.ts'
+import { addUploadPart, type LogClient } from '../../durable-objects/documents/log-client.ts'
 
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc')

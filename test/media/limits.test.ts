@@ -1,4 +1,4 @@
-// Tests the limits on what peers can make a client hold or repeat for calls.
+// Tests the limits on what peers can make a client hold for calls.
 
 import { expect, it } from 'vitest'
 import {
@@ -6,8 +6,7 @@ import {
   EARLY_BYTES_MAX,
   EARLY_BYTES_OF_PEER_MAX,
   EarlySignals,
-} from '../../protocol/media/early-signals.ts'
-import { RESTART_RATE, RestartLimit } from '../../protocol/media/restart-limit.ts'
+} from '../../protocol/media/signals.ts'
 
 const everyone = () => true
 
@@ -41,13 +40,4 @@ it('drops the oldest early signals when all peers together have sent too much', 
 
   expect(peers.map((peer) => early.hold(peer, bytes, 0)).slice(-3)).toEqual([0, 1, 1])
   expect(early.release(everyone, 0).map(({ from }) => from)).toEqual(peers.slice(2))
-})
-
-it('allows each peer a burst of restarts, and then one at a time', () => {
-  const limit = new RestartLimit()
-  const answers = Array.from({ length: 20 }, () => limit.tryRestart('eve', 0))
-  expect(answers.filter(Boolean)).toHaveLength(RESTART_RATE.burst)
-
-  expect(limit.tryRestart('bob', 0)).toBe(true)
-  expect(limit.tryRestart('eve', 1_000 / RESTART_RATE.perSecond)).toBe(true)
 })

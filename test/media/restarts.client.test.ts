@@ -6,6 +6,7 @@ import type { Endpoint } from '../../client/core/index.ts'
 import { Call } from '../../client/media/call.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { RESTART_RATE } from '../../protocol/media/signals.ts'
 import { stubCalls } from './stub-calls.ts'
 
 async function callWithBob() {
@@ -52,6 +53,35 @@ it('limits how often a peer can begin again', async () => {
   }
 
   expect(close.mock.calls.length).toBeLessThan(20)
+})
+
+it('allows each peer a burst of restarts, and then one at a time', async () => {
+  const [bob, eve] = ['bob', 'eve'].map((id) => ({ id, connectionId: id })) as [Endpoint, Endpoint]
+  const { calls } = await stubCalls([bob, eve])
+  const startMs = Math.ceil(performance.now())
+  const now = vi.spyOn(performance, 'now').mockReturnValue(startMs)
+  const close = vi.spyOn(Call.prototype, 'close')
+  onTestFinished(() => {
+    now.mockRestore()
+    close.mockRestore()
+    calls.close()
+  })
+
+  let from = 0
+  const countRestarts = (peer: Endpoint, signalCount: number) => {
+    close.mockClear()
+    for (let count = 0; count < signalCount; count++) {
+      calls.receive(peer, utf8(JSON.stringify({ from: ++from })))
+    }
+
+    return close.mock.calls.length
+  }
+
+  expect(countRestarts(eve, 20)).toBe(RESTART_RATE.burst)
+  expect(countRestarts(bob, 2)).toBe(1)
+
+  now.mockReturnValue(startMs + 1_000 / RESTART_RATE.perSecond + 1)
+  expect(countRestarts(eve, 20)).toBe(1)
 })
 
 it("sends a signal again if the link's queue was full, unless the call has ended", async () => {

@@ -2,7 +2,7 @@
 
 import { expect, it, vi } from 'vitest'
 import type { Contact, IncomingFile } from '../../client/index.ts'
-import { type FileTransfer, TransferList } from '../../client/react/transfer-list.ts'
+import { type FileTransfer, TransferList } from '../../client/react/use-transfers.ts'
 
 it('keeps a new offer of a file when the row that it has replaced is removed', () => {
   let rows: FileTransfer[] = []

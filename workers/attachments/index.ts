@@ -1,5 +1,4 @@
-// Routes for attachments that expire. An attachment is a file that a client encrypts and uploads in
-// chunks, and that is stored in a Durable Object of its own.
+// Routes for attachments that expire.
 //
 // Attachments that belong to a document have separate routes (workers/documents/attachments.ts),
 // which check the document's rules and then use the handlers that this file exports.
@@ -10,16 +9,14 @@ import {
   getBudgetScale,
 } from '../../protocol/attachments/budget.ts'
 import {
-  CHUNK_OVERHEAD_BYTES,
-  chunkCount,
-  sealedLength,
-} from '../../protocol/attachments/layout.ts'
-import {
   ATTACHMENT_BYTES_MAX,
   ATTACHMENT_ID_BYTES,
   ATTACHMENT_TTL_DEFAULT_MS,
   ATTACHMENT_TTL_MAX_MS,
   CHUNK_BYTES,
+  CHUNK_OVERHEAD_BYTES,
+  chunkCount,
+  sealedLength,
 } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentService,

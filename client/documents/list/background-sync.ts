@@ -1,5 +1,5 @@
 // Syncs the documents that the application does not have open.
-// protocol/documents/background-sync.ts decides when a round runs, and background-round.ts which
+// protocol/documents/background-sync.ts decides when a round runs, and which
 // documents of the catalogue it takes. A round uploads their unsent edits, and a refresh also
 // downloads some that others may have changed.
 //
@@ -10,16 +10,17 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type ClosedDocument, planRound } from '../../../protocol/documents/background-round.ts'
 import {
   type BackgroundInput,
   BackgroundSchedule,
+  type ClosedDocument,
+  planRound,
   type RoundOutcome,
 } from '../../../protocol/documents/background-sync.ts'
 import { wallClockMs } from '../../core/index.ts'
 import {
-  leaseClockMs as clockIncludingSleepMs,
   getEdges,
+  leaseClockMs as clockIncludingSleepMs,
   withTabLock,
 } from '../../core/internals.ts'
 import { type DocumentAccess, deriveMemberAccess, findRoomAccess } from '../access.ts'

@@ -8,15 +8,17 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../../protocol/core/reconnecting-socket/types.ts'
-import { encodeLogEntry, isEdit, type LogEntry } from '../../../protocol/documents/entry.ts'
 import {
   checkpointBody,
+  encodeLogEntry,
+  isEdit,
   LOG_START,
+  type LogEntry,
   type LogPosition,
   largeEditBody,
   readBlobName,
   readLogPosition,
-} from '../../../protocol/documents/entry-bodies.ts'
+} from '../../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   documentFrame,

@@ -16,12 +16,13 @@ import {
   type DocumentRole,
   type EntryKind,
   encodeLogEntry,
+  encodeMemberRecord,
   type LogEntry,
+  type MemberRecord,
   ROLES,
   splitIntoRuns,
   ZERO_HASH,
 } from '../../../protocol/documents/entry.ts'
-import { encodeMemberRecord, type MemberRecord } from '../../../protocol/documents/entry-bodies.ts'
 import type { LogPage } from '../../../protocol/documents/frames.ts'
 import { DocumentRoster } from '../../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../../protocol/documents/roster-slot.ts'

@@ -13,8 +13,8 @@ import {
   type GroupRole,
   isLowerRole,
   type LogEntry,
+  type MemberRecord,
 } from '../../../protocol/documents/entry.ts'
-import type { MemberRecord } from '../../../protocol/documents/entry-bodies.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../../protocol/documents/roster.ts'
 import { invitationExpiresAtMs, type RosterSlot } from '../../../protocol/documents/roster-slot.ts'
@@ -296,7 +296,7 @@ export class RosterChanges {
   // ---- helpers ----------------------------------------------------------------------------------
 
   /**
-   * Encrypts the epoch's keys for one member, in an *envelope*. That travels beside the entry,
+   * Encrypts the epoch's keys for one member, in an envelope. That travels beside the entry,
    * whose signed body has only its hash.
    */
   async #encryptKeysFor(record: MemberRecord, role: DocumentRole, epochKeys: EpochKeys) {

@@ -17,8 +17,13 @@ import { orAborted, SerialQueue, sleep } from '../../../protocol/core/base/promi
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { memberKeys } from '../../../protocol/documents/crypto/member-keys.ts'
-import { type GroupRole, type LogEntry, splitIntoRuns } from '../../../protocol/documents/entry.ts'
-import { LOG_START, type LogPosition } from '../../../protocol/documents/entry-bodies.ts'
+import {
+  type GroupRole,
+  LOG_START,
+  type LogEntry,
+  type LogPosition,
+  splitIntoRuns,
+} from '../../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   encodeReadFrame,

@@ -3,9 +3,8 @@
 //   chunk i  AES-256-GCM(key, nonce: i, associated data: label ‖ size, hash of chunk i + 1 ‖ bytes)
 //
 // The last chunk has zeros in place of a hash. The hash of the first chunk is in the file's
-// *reference*, which is the value that users share to give each other access to the file. GCM
-// alone would let anyone who has the key write other content. With the chain, a reference stands
-// for exactly one file, and a reader can verify each chunk before it passes it on.
+// reference. GCM alone would let anyone who has the key write other content. With the chain, a
+// reference stands for exactly one file, and a reader can verify each chunk before it passes it on.
 //
 // A chunk depends on the next one, so a file is encrypted and uploaded from its end. That takes a
 // single pass, and no list of hashes.
@@ -13,7 +12,7 @@
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { encode, u32 } from '../../core/base/codec.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { sealedLength } from '../layout.ts'
+import { sealedLength } from '../limits.ts'
 
 const CHUNK_LABEL = /* @__PURE__ */ utf8('waypost/1 attachment chunk')
 

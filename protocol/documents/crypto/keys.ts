@@ -10,9 +10,8 @@ import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { type DocumentRole, KEY_ENVELOPE_BYTES, ROLES } from '../entry.ts'
 import type { DocumentRoster } from '../roster.ts'
 import type { RosterSlot } from '../roster-slot.ts'
-import { deriveDocumentKey } from './derive-key.ts'
 import { joinLiveFrame, splitLiveFrame, WriteKeyProofs } from './live-edits.ts'
-import { deriveSealingKeys, type MemberKeys } from './member-keys.ts'
+import { deriveDocumentKey, deriveSealingKeys, type MemberKeys } from './member-keys.ts'
 
 const KEY_BYTES = SIZES.aeadKey
 

@@ -11,7 +11,7 @@ import { concat } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { deriveDocumentKey } from './derive-key.ts'
+import { deriveDocumentKey } from './member-keys.ts'
 
 /** On the wire, these fields follow one byte with the signature's length. */
 interface LiveFrame {

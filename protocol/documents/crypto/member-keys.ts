@@ -1,10 +1,19 @@
 // Derives the keys that belong to one member of a document. The member signs its entries with one,
 // authenticates its socket with another, and opens its envelopes with the third.
 
+import { utf8 } from '../../core/base/bytes.ts'
 import type { KemKeyPair, SigningKey, Suite } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
-import type { MemberRecord } from '../entry-bodies.ts'
-import { deriveDocumentKey } from './derive-key.ts'
+import type { MemberRecord } from '../entry.ts'
+
+/** Derives independent keys for a document's different purposes from one secret. */
+export function deriveDocumentKey(
+  { hash }: Suite,
+  secret: Uint8Array,
+  label: string,
+): Promise<Uint8Array> {
+  return hash.hmac(secret, utf8(`waypost/1 document ${label}`))
+}
 
 /**
  * The secret keys of a member or an invitation. In a password-protected document, everyone who

@@ -5,23 +5,41 @@
 // An entry is covered by a later entry of the same signer that contains its hash, so that one
 // signature proves both.
 
-import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
+import { concat, equalBytes, utf8, Writer } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import type { SigningKey } from '../../core/crypto/suite.ts'
+import { isKeyOf } from '../../core/identity/keys.ts'
+import { SEALING_KEY_CONTEXT } from '../../users/published-keys.ts'
 import {
   type EntryFields,
   encodeEntryFields,
+  encodeMemberRecord,
   isCoveredBy,
   type LogEntry,
+  type LogPosition,
+  type MemberRecord,
   parseLogEntry,
 } from '../entry.ts'
-import type { LogPosition, MemberRecord } from '../entry-bodies.ts'
 import type { DocumentRoster } from '../roster.ts'
 import type { EnvelopeLocation, RosterChange } from '../roster-slot.ts'
-import { buildJoinBody, type DocumentContext, isNewSlotGenuine } from './member-proofs.ts'
+import { documentId } from './document-id.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
+
+/** With `join`, a member takes over an invitation. With `replace`, it takes over its old slot. */
+type TakeOverKind = 'join' | 'replace'
+
+const takeOverContext = (kind: TakeOverKind) => utf8(`waypost/1 document ${kind}`)
+
+/**
+ * Returns what the new member signs. `claim` is its member record and the hash of its envelope. The
+ * other fields bind that to one position in the roster, and to the slot that it takes over.
+ */
+function takeOverMessage(previousEntryHash: Uint8Array, oldSlot: number, claim: Uint8Array) {
+  return new Writer().bytes(previousEntryHash).u16(oldSlot).bytes(claim).done()
+}
 
 export class EntrySignatures {
   readonly #suite: PlatformSuite
@@ -87,15 +105,22 @@ export class EntrySignatures {
 
   // ---- roster entries ---------------------------------------------------------------------------
 
-  /** Returns the body of the entry with which a new member takes over the slot `oldSlot`. */
-  joinBody(
+  /**
+   * Returns the body of an entry that takes over `oldSlot`, whose key will sign the entry. The body
+   * has the new member's own signature, made with `key`. That also covers its `envelope`, so that
+   * nobody can exchange the document's keys for false ones.
+   */
+  async joinBody(
     key: SigningKey,
-    kind: 'join' | 'replace',
+    kind: TakeOverKind,
     oldSlot: number,
     record: MemberRecord,
     envelope: Uint8Array,
   ): Promise<Uint8Array> {
-    return buildJoinBody(this.#document, key, kind, { oldSlot, record, envelope })
+    const claim = concat([encodeMemberRecord(record), await this.#suite.hash.sha256(envelope)])
+    const message = takeOverMessage(this.#roster.hashAt(this.#roster.version), oldSlot, claim)
+
+    return concat([claim, await key.sign(takeOverContext(kind), message)])
   }
 
   /**
@@ -125,8 +150,7 @@ export class EntrySignatures {
       return undefined
     }
 
-    // If the entry adds a slot, its keys must really belong to the member that it names.
-    const isGenuine = await isNewSlotGenuine(this.#document, entry, change)
+    const isGenuine = await this.#isNewSlotGenuine(entry, change)
     return isGenuine ? change : undefined
   }
 
@@ -186,10 +210,68 @@ export class EntrySignatures {
     return equalBytes(await this.#suite.hash.sha256(concat(envelopes)), first.hash)
   }
 
-  // ---- helpers ----------------------------------------------------------------------------------
+  /**
+   * Resolves to true if the keys of the slot that the entry adds, if any, belong to the peer id that
+   * is listed with them. Otherwise its signer could list keys of its own under someone else's id.
+   */
+  async #isNewSlotGenuine(
+    entry: EntryFields,
+    { added, salt = NO_BYTES, proof: memberSignature = NO_BYTES }: RosterChange,
+  ): Promise<boolean> {
+    if (added === undefined) {
+      return true
+    }
 
-  get #document(): DocumentContext {
-    return { suite: this.#suite, id: this.#id, roster: this.#roster }
+    const { hash, signatures } = this.#suite
+    if (!(await isKeyOf(hash, added.id, added.signingKey))) {
+      return false
+    }
+
+    switch (entry.kind) {
+      // The document's id is derived from its creator's id, so nobody else can pose as the creator.
+      case 'create':
+        return equalBytes(await documentId(hash, added.id, salt), this.#id)
+
+      // An admin has made up the keys of an invitation or a shared slot, so nobody else could sign.
+      case 'invite':
+      case 'group':
+        return true
+
+      // The member is absent, so the admin copies the signature published with its sealing key.
+      case 'add':
+        return this.#ownsSealingKey(added, memberSignature)
+
+      case 'join':
+      case 'replace': {
+        // The body is the claim followed by the signature (see `joinBody`).
+        const claim = entry.body.subarray(0, entry.body.length - memberSignature.length)
+        const oldSlot = entry.signer
+        const message = takeOverMessage(entry.previous, oldSlot, claim)
+        const context = takeOverContext(entry.kind)
+        return signatures.verify(added.signingKey, context, message, memberSignature)
+      }
+
+      default:
+        return false
+    }
+  }
+
+  /**
+   * Resolves to true if the member has signed its sealing key, now or for an earlier slot. Otherwise
+   * an admin could list a key of its own, and would still get every new key after its removal. An
+   * invitation does not count as an earlier slot, because nobody but the admin vouches for its keys.
+   */
+  async #ownsSealingKey(
+    { id, signingKey, sealingKey }: MemberRecord,
+    signature: Uint8Array,
+  ): Promise<boolean> {
+    const isKnown = this.#roster.slots.some(
+      (slot) =>
+        !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
+    )
+
+    const { signatures } = this.#suite
+    return isKnown || signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, signature)
   }
 
   #isSignedBy({ signingKey }: MemberRecord, { hash, signature }: LogEntry): Promise<boolean> {
