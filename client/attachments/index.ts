@@ -1,5 +1,5 @@
-// Uploads, downloads and deletes attachments, as protocol/attachments/README.md describes. This code
-// is loaded by the first call of `attachments` or `document.attach()`.
+// Uploads, downloads and deletes attachments, as protocol/attachments/README.md describes. This
+// code is loaded by the first call of `attachments` or `document.attach()`.
 //
 // Transfers run inside `withinLimits`, which applies the caller's `timeoutMs` and `signal`.
 

@@ -1,6 +1,6 @@
-// Sends the HTTP requests for attachments to the edge, retries them during an outage, and limits how
-// long a call may take. Each request carries one chunk, so an interrupted transfer resumes at the
-// chunk that failed.
+// Sends the HTTP requests for attachments to the edge, retries them during an outage, and limits
+// how long a call may take. Each request carries one chunk, so an interrupted transfer resumes at
+// the chunk that failed.
 
 import { CHUNK_BYTES, CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/limits.ts'
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'

@@ -56,7 +56,7 @@ export interface DocumentSettings {
 
   readonly initial: ((doc: Doc) => void) | undefined
 
-  /** The option `version`. It has another name, because the roster has versions too. */
+  /** The option `version`. It has another name, because the ACL has versions too. */
   readonly schema: number
 
   readonly listed: boolean

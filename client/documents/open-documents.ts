@@ -417,14 +417,14 @@ export class OpenDocuments {
 
 /**
  * Waits for the edge to admit a client that is new to the document, and rejects if it does not.
- * Resolves to false at once if the stored roster includes us.
+ * Resolves to false at once if the stored ACL includes us.
  */
 async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise<boolean> {
   const { invitation, wantsUndelete } = replica.access
-  const { group, roster, slot } = replica.members
+  const { group, acl, slot } = replica.members
 
   // A group's key changes from time to time, so an unlisted one does not mean that we lack access.
-  if (group === undefined ? slot !== undefined : roster.version > 0) {
+  if (group === undefined ? slot !== undefined : acl.version > 0) {
     return false
   }
 
@@ -449,7 +449,7 @@ async function waitForAdmission(replica: Replica, limits?: CallOptions): Promise
     throw error
   }
 
-  // We have a role once the verified roster includes us. The document then opens, even if some of
+  // We have a role once the verified ACL includes us. The document then opens, even if some of
   // its edits are `unverified`, and shows that problem in its status.
   if (role === undefined) {
     const message = invitation

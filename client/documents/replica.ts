@@ -14,7 +14,7 @@ import { SyncMachine } from '../../protocol/documents/sync-machine.ts'
 import type {
   Job,
   LogRow,
-  RosterCall,
+  AclCall,
   SyncCall,
   SyncEffect,
   SyncInput,
@@ -180,13 +180,13 @@ export class Replica {
     return this.files
   })
 
-  /** Resolves to the builder of roster entries, which a room's document never needs. */
-  readonly loadRosterChanges = lazy(async () => {
-    const { RosterChanges } = await loadCode(() => import('./members/roster-changes.ts'))
+  /** Resolves to the builder of ACL entries, which a room's document never needs. */
+  readonly loadAclChanges = lazy(async () => {
+    const { AclChanges } = await loadCode(() => import('./members/roster-changes.ts'))
     const { copy } = this.local
 
     // A removal does not retain entries that would damage a Y.Doc, so that new devices ignore them.
-    return new RosterChanges(this.members, () => {
+    return new AclChanges(this.members, () => {
       copy.dropHarmful()
       return copy.rows.filter(({ update }) => update.length > 0)
     })
@@ -271,7 +271,7 @@ export class Replica {
       }
     }
 
-    if (before?.hasRosterConflict && !status.hasRosterConflict) {
+    if (before?.hasAclConflict && !status.hasAclConflict) {
       this.live.peers?.greetLinkedPeers()
     }
 
@@ -299,7 +299,7 @@ export class Replica {
   }
 
   readonly #jobs: SyncJobs = {
-    readRoster: (page) => this.members.readPage(page),
+    readAcl: (page) => this.members.readPage(page),
     readContent: (page) => this.#readContent(page),
     dropUnconfirmed: () => this.members.dropUnconfirmed(),
     applyOwnEntry: (entry) => this.members.add([encodeLogEntry(entry)]),
@@ -319,9 +319,9 @@ export class Replica {
       this.#replaceRows(Infinity)
     },
 
-    buildChange: async (change) => (await this.loadRosterChanges())[change](),
+    buildChange: async (change) => (await this.loadAclChanges())[change](),
     buildForCall: (call) => call.build().catch((error: Error) => error),
-    appendRosterEntry: (entry, firstUnreadSeq = 0) =>
+    appendAclEntry: (entry, firstUnreadSeq = 0) =>
       this.#log.append({ entry }, { firstUnreadSeq }),
     appendRun: (run) => this.#log.appendRun(run),
 
@@ -556,9 +556,9 @@ export class Replica {
   }
 
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
-  async changeRoster(
+  async changeAcl(
     what: string,
-    build: RosterCall['build'],
+    build: AclCall['build'],
     options?: CallOptions,
   ): Promise<void> {
     if (this.status.role === undefined) {
@@ -569,14 +569,14 @@ export class Replica {
 
     await this.runCall(
       what,
-      ({ signal }) => this.#waitForCall('changeRoster', { build }, signal),
+      ({ signal }) => this.#waitForCall('changeAcl', { build }, signal),
       options,
     )
   }
 
   async #waitForCall(
-    kind: 'sync' | 'changeRoster',
-    task: SyncCall | RosterCall,
+    kind: 'sync' | 'changeAcl',
+    task: SyncCall | AclCall,
     signal: AbortSignal,
   ) {
     const { promise, ...waiting } = Promise.withResolvers<void>()
@@ -636,7 +636,7 @@ export class Replica {
 
   /** Tries to send what the edge lacks, including the edits that the user makes in the meantime. */
   async #trySending(timeoutMs: number): Promise<void> {
-    if (this.local.copy.pending.size === 0 && !this.status.isChangingRoster) {
+    if (this.local.copy.pending.size === 0 && !this.status.isChangingAcl) {
       return
     }
 

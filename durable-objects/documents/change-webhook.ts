@@ -15,7 +15,7 @@ import {
   signWebhook,
 } from '../../protocol/documents/crypto/webhook.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
-import type { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { DocumentAcl } from '../../protocol/documents/roster.ts'
 import {
   type Change,
   type WebhookEffect,
@@ -72,9 +72,9 @@ class ChangeWebhook {
   }
 
   /** Call this as soon as an entry is stored, so that both writes are committed together. */
-  recordEntry(client: LogClient, entry: LogEntry, roster: DocumentRoster): void {
+  recordEntry(client: LogClient, entry: LogEntry, acl: DocumentAcl): void {
     const { ctx, budget, secret } = this.#options
-    const change = describeChange(client, entry, roster)
+    const change = describeChange(client, entry, acl)
     if (change === undefined) {
       return
     }
@@ -152,7 +152,7 @@ class ChangeWebhook {
 function describeChange(
   client: LogClient,
   { kind, signer }: LogEntry,
-  roster: DocumentRoster,
+  acl: DocumentAcl,
 ): Change | undefined {
   const isByServer = isServerUser(client.sender())
   const isEdit = kind === 'edit' || kind === 'largeEdit'
@@ -160,7 +160,7 @@ function describeChange(
   // The server's own checkpoints change nothing, but a user's can replace the content.
   const isChange = isByServer
     ? isEdit || kind === 'delete' || kind === 'undelete'
-    : (isEdit || kind === 'checkpoint') && roster.slots[signer]?.isGroup
+    : (isEdit || kind === 'checkpoint') && acl.slots[signer]?.isGroup
 
   return isChange ? { isByServer, isDeleted: kind === 'delete' } : undefined
 }

@@ -52,7 +52,7 @@ import { LogServer } from './log-server.ts'
 import { ShareList } from './share-list.ts'
 
 /**
- * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
+ * Maximum size of a frame. It is large enough for the largest possible ACL entry that removes a
  * member. A larger frame closes the socket with `too-large`.
  */
 const FRAME_BYTES_MAX = 640 * KIB
@@ -169,7 +169,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
         }
       },
       onStore: (client, entry) =>
-        this.#webhook?.recordEntry(client, entry, this.#server.log.roster),
+        this.#webhook?.recordEntry(client, entry, this.#server.log.acl),
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
         this.#renewExpiry(budget.payer())
@@ -365,9 +365,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const bySlot = Map.groupBy(clients.keys(), (socket) => clients.get(socket)?.record.slot)
     const [largestGroup] = [...bySlot.values()].sort((a, b) => b.length - a.length)
 
-    // The users of a document that is shared by password count as one member, and its roster never
+    // The users of a document that is shared by password count as one member, and its ACL never
     // changes. Their sockets are not evicted, since they would only replace each other.
-    const mayEvictMember = this.#server.log.roster.version > 1
+    const mayEvictMember = this.#server.log.acl.version > 1
     const candidates = bySlot.get(undefined) ?? (mayEvictMember ? largestGroup : undefined)
 
     const socket = candidates?.at(-1)
@@ -380,8 +380,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   /** False if the document was never created, or is deleted. */
   #exists(): boolean {
-    const { roster } = this.#server.log
-    return roster.version > 0 && !roster.isDeleted
+    const { acl } = this.#server.log
+    return acl.version > 0 && !acl.isDeleted
   }
 
   /** An attachment is `known` once it has been adopted or detached, even if it is gone by now. */
@@ -421,14 +421,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   // ---- shares -----------------------------------------------------------------------------------
 
-  /** Returns true if `admin` is an admin of this document, and `member` is in its roster. */
+  /** Returns true if `admin` is an admin of this document, and `member` is in its ACL. */
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {
-    const { roster } = this.#server.log
-    if (roster.isDeleted) {
+    const { acl } = this.#server.log
+    if (acl.isDeleted) {
       return false
     }
 
-    return roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
+    return acl.find(admin)?.role === 'admin' && acl.find(member) !== undefined
   }
 
   putShare(share: Share, payer: Payer): Promise<boolean> {

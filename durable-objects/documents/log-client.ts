@@ -42,7 +42,7 @@ export interface SocketRecord {
    * It joins when it is first up to date, and stays even if it falls behind with the log.
    */
   getsLiveFrames?: boolean
-  /** True if this socket uploaded the roster's first entry, to create or restore the document. */
+  /** True if this socket uploaded the ACL's first entry, to create or restore the document. */
   hasUploadedFirstEntry?: boolean
 }
 

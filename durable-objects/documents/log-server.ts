@@ -1,11 +1,11 @@
 // The edge's side of one document's protocol, which protocol/documents/README.md specifies: who may
-// do what, reading, appending, compacting, changing the roster, and relaying live frames. The
+// do what, reading, appending, compacting, changing the ACL, and relaying live frames. The
 // server cannot decrypt anything, so it checks only authors and sizes. It uses no platform APIs.
 //
-// 1. Requests run one at a time, so the log and the roster do not change across an `await`.
+// 1. Requests run one at a time, so the log and the ACL do not change across an `await`.
 // 2. A write is paid for before it is stored. If the client's budget is used up, `pay` throws, and
 //    the answer is `quota`.
-// 3. A client's rights are those of its slot in the roster, limited by those of its token.
+// 3. A client's rights are those of its slot in the ACL, limited by those of its token.
 
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
@@ -19,7 +19,7 @@ import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/docu
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type EntryKind,
-  isRosterEntry,
+  isAclEntry,
   type LogEntry,
   needsSendRight,
   readBlobName,
@@ -50,8 +50,8 @@ import {
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
 import {
-  type RosterChange,
-  type RosterSlot,
+  type AclChange,
+  type AclSlot,
   slotKind,
 } from '../../protocol/documents/roster-slot.ts'
 import {
@@ -167,7 +167,7 @@ export class LogServer {
       case 'appendRun': {
         const signatures = this.#signaturesFor(client)
         const run = await Promise.all(request.entries.map((bytes) => signatures.parse(bytes)))
-        return respond(client, await this.#appendToRoster(client, run, signatures))
+        return respond(client, await this.#appendToAcl(client, run, signatures))
       }
 
       // Requests are handled in order, so this reply shows that all earlier ones are done.
@@ -253,13 +253,13 @@ export class LogServer {
     }
   }
 
-  /** The roster comes first. A slot that may not see the content never gets a last page. */
-  #nextPage(request: ReadRequest, slot: RosterSlot): LogPage {
+  /** The ACL comes first. A slot that may not see the content never gets a last page. */
+  #nextPage(request: ReadRequest, slot: AclSlot): LogPage {
     const { log } = this
-    const roster = log.rosterEntriesAfter(request.rosterVersion)
-    const hasMoreRoster = request.rosterVersion + roster.length < log.roster.version
-    if (hasMoreRoster || !this.#maySeeContent(slot)) {
-      return this.#buildPage({ roster, after: request.seq })
+    const acl = log.aclEntriesAfter(request.aclVersion)
+    const hasMoreAcl = request.aclVersion + acl.length < log.acl.version
+    if (hasMoreAcl || !this.#maySeeContent(slot)) {
+      return this.#buildPage({ acl, after: request.seq })
     }
 
     // A client whose log is not a prefix of ours has to start again from our checkpoint.
@@ -273,19 +273,19 @@ export class LogServer {
     const entries = log.entriesAfter(after)
     const isLast = after + entries.length === log.head.seq
 
-    return this.#buildPage({ roster, checkpoint, entries, after, isRestart, isLast })
+    return this.#buildPage({ acl, checkpoint, entries, after, isRestart, isLast })
   }
 
   #buildPage(fields: Partial<LogPage>): LogPage {
-    const { roster, head } = this.log
+    const { acl, head } = this.log
     return {
-      rosterVersion: roster.version,
-      rosterHash: roster.hashAt(roster.version),
-      envelopesCompleteUpTo: roster.envelopesCompleteUpTo,
+      aclVersion: acl.version,
+      aclHash: acl.hashAt(acl.version),
+      envelopesCompleteUpTo: acl.envelopesCompleteUpTo,
       isDeletionFinal: this.isDeletionFinal,
       isLast: false,
       isRestart: false,
-      roster: [],
+      acl: [],
       checkpoint: NO_BYTES,
       entries: [],
       after: head.seq,
@@ -333,12 +333,12 @@ export class LogServer {
     // leave them alone, because a client keeps editing while it uploads a checkpoint.
     const parts = entry.kind === 'edit' ? [] : takeUpload(client)
 
-    if (isRosterEntry(entry)) {
-      return this.#appendToRoster(client, [entry], signatures, request.firstUnreadSeq)
+    if (isAclEntry(entry)) {
+      return this.#appendToAcl(client, [entry], signatures, request.firstUnreadSeq)
     }
 
-    const hasSeenWholeRoster = entry.version === log.roster.version
-    if (!hasSeenWholeRoster) {
+    const hasSeenWholeAcl = entry.version === log.acl.version
+    if (!hasSeenWholeAcl) {
       return 'stale'
     }
 
@@ -384,7 +384,7 @@ export class LogServer {
   }
 
   #signaturesFor({ record }: LogClient): EntrySignatures {
-    return new EntrySignatures(this.#host.suite, record.id, this.log.roster)
+    return new EntrySignatures(this.#host.suite, record.id, this.log.acl)
   }
 
   /**
@@ -457,16 +457,16 @@ export class LogServer {
     return this.#mayWrite(client) && (this.#isAdmin(client) || !isAdminReading)
   }
 
-  // ---- changing the roster ----------------------------------------------------------------------
+  // ---- changing the ACL -------------------------------------------------------------------------
 
   /**
-   * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
+   * Appends a run of ACL entries. Any socket may upload a validly signed run, because an edge
    * that has lost its data does not know who the members are.
    *
    * `firstUnreadSeq` says how far the client had read the log when it made the entry. It is
    * undefined if the client merely passes on existing entries that the edge lacks.
    */
-  async #appendToRoster(
+  async #appendToAcl(
     client: LogClient,
     run: readonly LogEntry[],
     signatures: EntrySignatures,
@@ -478,9 +478,9 @@ export class LogServer {
       return 'not-allowed'
     }
 
-    // An entry that does not build on the current roster cannot be appended. But we may have stored
+    // An entry that does not build on the current ACL cannot be appended. But we may have stored
     // it earlier without its envelopes, and this upload may bring them.
-    if (first.version !== log.roster.version) {
+    if (first.version !== log.acl.version) {
       if (!(await signatures.suppliesMissingEnvelopes(first))) {
         return 'stale'
       }
@@ -494,7 +494,7 @@ export class LogServer {
     // This verifies the whole run's signature, so its entries all have the same signer, and need
     // the same rights from the socket.
     const change = await signatures.verifyChange(first, run)
-    if (change === undefined || !(await this.#mayUploadToRoster(client, first))) {
+    if (change === undefined || !(await this.#mayUploadToAcl(client, first))) {
       return 'not-allowed'
     }
 
@@ -526,9 +526,9 @@ export class LogServer {
       client.save()
     }
 
-    this.#applyRosterChange(client, first, change, isPrepaid)
+    this.#applyAclChange(client, first, change, isPrepaid)
 
-    // Each entry is judged against the roster that the one before has left. If one breaks the
+    // Each entry is judged against the ACL that the one before has left. If one breaks the
     // rules, the earlier ones stay, because the admin has signed them and they are valid.
     for (const next of following) {
       const nextChange = await signatures.verifyChange(next, run)
@@ -536,18 +536,18 @@ export class LogServer {
         return 'not-allowed'
       }
 
-      this.#applyRosterChange(client, next, nextChange, isPrepaid)
+      this.#applyAclChange(client, next, nextChange, isPrepaid)
     }
 
     return 'ok'
   }
 
   /**
-   * The roster's rules that only the edge can check, since they depend on the socket or the time.
+   * The ACL's rules that only the edge can check, since they depend on the socket or the time.
    */
-  async #mayUploadToRoster(client: LogClient, entry: LogEntry): Promise<boolean> {
-    const { roster } = this.log
-    const signer = roster.signerOf(entry)
+  async #mayUploadToAcl(client: LogClient, entry: LogEntry): Promise<boolean> {
+    const { acl } = this.log
+    const signer = acl.signerOf(entry)
 
     if (needsSendRight(entry) && !hasRight(client, 'send')) {
       return false
@@ -565,7 +565,7 @@ export class LogServer {
 
     // A user finds deleted documents in the catalogue, so that must not be deleted itself.
     if (entry.kind === 'delete') {
-      const creator = roster.slots[0]?.id ?? NO_BYTES
+      const creator = acl.slots[0]?.id ?? NO_BYTES
       const catalogueId = await documentId(this.#host.suite.hash, creator, CATALOGUE_SALT)
       if (equalBytes(catalogueId, client.record.id)) {
         return false
@@ -586,22 +586,22 @@ export class LogServer {
   /**
    * A writer must not be able to block its own removal by filling the log with edits. So the whole
    * log counts against the limit only for entries that admit somebody. For the others, only the
-   * roster counts, and only by half, so that it may grow to about twice the limit.
+   * ACL counts, and only by half, so that it may grow to about twice the limit.
    */
   #hasRoomForRun(kind: EntryKind, run: readonly LogEntry[]): boolean {
     const admitsSomebody = kind === 'create' || kind === 'invite' || kind === 'add'
-    const usedBytes = admitsSomebody ? this.log.bytes : this.log.rosterBytes / 2
+    const usedBytes = admitsSomebody ? this.log.bytes : this.log.aclBytes / 2
 
     return kind === 'undelete' || usedBytes + storedBytes(run) <= this.#host.bytesMax
   }
 
-  #applyRosterChange(
+  #applyAclChange(
     client: LogClient,
     entry: LogEntry,
-    change: RosterChange,
+    change: AclChange,
     isPrepaid: boolean,
   ): void {
-    const replacedBytes = this.log.appendToRoster(entry, change, this.#host.nowMs())
+    const replacedBytes = this.log.appendToAcl(entry, change, this.#host.nowMs())
     this.#host.onStore(client, entry)
 
     // A removal replaces the members' envelopes, which frees the space of the old ones. That space
@@ -621,7 +621,7 @@ export class LogServer {
    * A member whose slot has ended keeps its sockets if it now has another slot, as after a change
    * of its role. A removed member's sockets are denied.
    */
-  #reassignSockets(endedSlots: readonly RosterSlot[]): void {
+  #reassignSockets(endedSlots: readonly AclSlot[]): void {
     for (const client of this.clients) {
       const ended = endedSlots.find(({ number }) => number === client.record.slot)
 
@@ -631,7 +631,7 @@ export class LogServer {
         continue
       }
 
-      client.record.slot = this.log.roster.find(ended.id)?.number
+      client.record.slot = this.log.acl.find(ended.id)?.number
       if (client.record.slot === undefined) {
         this.#deny(client, this.#explainDenial(ended))
       } else {
@@ -719,16 +719,16 @@ export class LogServer {
     accessKey: Uint8Array,
     caller: LogCaller,
     checkedSlotNumber?: number,
-  ): Promise<RosterSlot | Denial> {
+  ): Promise<AclSlot | Denial> {
     const peerId = caller.peerId()
     const hash = await this.#host.suite.hash.sha256(accessKey)
-    const { roster } = this.log
-    const callerSlots = roster.slots.filter(
+    const { acl } = this.log
+    const callerSlots = acl.slots.filter(
       (slot) =>
         equalBytes(slot.accessHash, hash) || (slot.isAddedByAdmin && equalBytes(slot.id, peerId)),
     )
 
-    const isValid = (slot: RosterSlot) => roster.isActive(slot.number) && !this.#hasExpired(slot)
+    const isValid = (slot: AclSlot) => acl.isActive(slot.number) && !this.#hasExpired(slot)
     const current = callerSlots.findLast(isValid)
     if (current === undefined) {
       const ended = callerSlots.at(-1)
@@ -740,8 +740,8 @@ export class LogServer {
     return isUsable ? current : 'unknown'
   }
 
-  #explainDenial(ended: RosterSlot): Denial {
-    return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
+  #explainDenial(ended: AclSlot): Denial {
+    return this.log.acl.successorOf(ended) ? 'replaced' : 'removed'
   }
 
   /** Takes a socket's access away and tells it why. It stays open, so it can try another key. */
@@ -753,7 +753,7 @@ export class LogServer {
     client.save()
 
     const reason = Uint8Array.of(DENIALS.indexOf(denial))
-    client.send(documentFrame('denied', this.log.roster.version, reason))
+    client.send(documentFrame('denied', this.log.acl.version, reason))
   }
 
   /** Call this when a client's rights or claims have changed. */
@@ -787,14 +787,14 @@ export class LogServer {
   }
 
   /** Returns the socket's slot, if it may see the content. */
-  #findMember({ record }: LogClient): RosterSlot | undefined {
-    const slot = record.slot === undefined ? undefined : this.log.roster.slots[record.slot]
+  #findMember({ record }: LogClient): AclSlot | undefined {
+    const slot = record.slot === undefined ? undefined : this.log.acl.slots[record.slot]
     return slot && this.#maySeeContent(slot) ? slot : undefined
   }
 
   /** The holder of an invitation sees no content, and nobody sees that of a deleted document. */
-  #maySeeContent({ invitation }: RosterSlot): boolean {
-    return invitation === undefined && !this.log.roster.isDeleted
+  #maySeeContent({ invitation }: AclSlot): boolean {
+    return invitation === undefined && !this.log.acl.isDeleted
   }
 
   #isAdmin(client: LogClient): boolean {
@@ -807,7 +807,7 @@ export class LogServer {
   }
 
   /** Only invitations expire. Their time counts from when the edge stored them. */
-  #hasExpired(slot: RosterSlot | undefined): boolean {
+  #hasExpired(slot: AclSlot | undefined): boolean {
     if (slot?.invitation === undefined) {
       return false
     }
@@ -840,7 +840,7 @@ function isAppend({ kind }: DocumentFrame): boolean {
   return kind === 'append' || kind === 'appendRun'
 }
 
-function isDenial(outcome: RosterSlot | Denial): outcome is Denial {
+function isDenial(outcome: AclSlot | Denial): outcome is Denial {
   return typeof outcome === 'string'
 }
 
@@ -862,13 +862,13 @@ function hasRight(client: LogClient, right: 'send' | 'presence'): boolean {
  * the right to send must stop using the writers' key. A user who has gained it must fetch that key
  * in order to write.
  */
-function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
+function hasWrongRole(client: LogClient, { isGroup, role }: AclSlot): boolean {
   const isWritersSlot = role === 'write'
   return isGroup === true && isWritersSlot !== hasRight(client, 'send')
 }
 
 /** Resolves to `usable`, unless the slot's key belongs to another user than the caller's. */
-async function checkKeyStatus(slot: RosterSlot, caller: LogCaller): Promise<KeyStatus> {
+async function checkKeyStatus(slot: AclSlot, caller: LogCaller): Promise<KeyStatus> {
   // The key of a password, a group or an invitation belongs to no user.
   const isCallersOwn = equalBytes(slot.id, caller.peerId())
   return slotKind(slot) !== 'member' || isCallersOwn ? 'usable' : caller.lookUpKeyStatus(slot.id)

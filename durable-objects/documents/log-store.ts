@@ -1,4 +1,4 @@
-// The rows of one document: its roster, its checkpoint, the log after that, and its backups. An
+// The rows of one document: its ACL, its checkpoint, the log after that, and its backups. An
 // append writes one row, and a blob takes one more for each part.
 //
 // A backup is an earlier checkpoint with the entries after it, whose rows we have not deleted, so
@@ -28,8 +28,8 @@ import {
 } from '../../protocol/documents/entry.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
+import type { AclChange, AclSlot } from '../../protocol/documents/roster-slot.ts'
 
 /** The part of a Durable Object's synchronous key-value storage that the log uses. */
 export interface Rows {
@@ -77,15 +77,15 @@ const NO_CHECKPOINT: Checkpoint = { ...LOG_START, total: 0, entry: NO_BYTES, len
 /** The budget counts writes of rows: one to insert a row, and one to delete or shrink it later. */
 export const WRITES_PER_ROW = 2
 
-/** A roster entry's `version` is the one that it builds on, and so the index of its row. */
-const rosterKey = (version: number) => `roster/${version}`
+/** An ACL entry's `version` is the one that it builds on, and so the index of its row. */
+const aclKey = (version: number) => `roster/${version}`
 const entryKey = (seq: number) => `entry/${String(seq).padStart(10, '0')}`
 const partKey = (kind: BlobKind, seq: number, index: number) => `${kind}/${seq}/${index}`
 
 export class LogStore {
-  readonly roster = new DocumentRoster()
+  readonly acl = new DocumentAcl()
   readonly #rows: Rows
-  #rosterBytes: number
+  #aclBytes: number
   #head: CountedPosition
   #checkpoint: Checkpoint
   #backups: Backups<LogSpan>
@@ -100,14 +100,14 @@ export class LogStore {
     const lastEntry = newest?.[1]
     this.#head = lastEntry && lastEntry.seq > this.#checkpoint.seq ? lastEntry : this.#checkpoint
 
-    for (let row = this.#rosterRow(0); row; row = this.#rosterRow(this.roster.version)) {
+    for (let row = this.#aclRow(0); row; row = this.#aclRow(this.acl.version)) {
       // The entry was verified when it was stored. If the rules refuse it now, it still takes its
       // place in the list, but changes no member.
       const entry = fromRow(row)
-      this.roster.apply(entry, this.roster.planChange(entry) ?? {})
+      this.acl.apply(entry, this.acl.planChange(entry) ?? {})
     }
 
-    this.#rosterBytes = storedBytes(this.roster.entries)
+    this.#aclBytes = storedBytes(this.acl.entries)
   }
 
   /** The position of the last entry, or that of the checkpoint if none follows it. */
@@ -128,14 +128,14 @@ export class LogStore {
     }
   }
 
-  get rosterBytes(): number {
-    return this.#rosterBytes
+  get aclBytes(): number {
+    return this.#aclBytes
   }
 
   /** The size that DOCUMENT_BYTES_MAX limits. Backups do not count, since nobody can free them. */
   get bytes(): number {
     const { checkpointBytes, tailBytes } = this.size
-    return this.#rosterBytes + checkpointBytes + tailBytes
+    return this.#aclBytes + checkpointBytes + tailBytes
   }
 
   // ---- the log ----------------------------------------------------------------------------------
@@ -234,32 +234,32 @@ export class LogStore {
     return this.#rows.get(partKey(kind, seq, index))
   }
 
-  // ---- the roster -------------------------------------------------------------------------------
+  // ---- the ACL ----------------------------------------------------------------------------------
 
   /**
-   * Applies and stores a roster entry. If it replaces the document's keys, earlier entries lose
+   * Applies and stores an ACL entry. If it replaces the document's keys, earlier entries lose
    * their obsolete envelopes, and are stored again. Returns how many bytes that has freed.
    */
-  appendToRoster(entry: LogEntry, change: RosterChange, nowMs: number): number {
-    const bytesIfNothingFreed = this.#rosterBytes + storedBytes([entry])
-    const changedEntries = this.roster.apply(entry, change)
-    this.#saveRosterEntries(changedEntries, nowMs)
+  appendToAcl(entry: LogEntry, change: AclChange, nowMs: number): number {
+    const bytesIfNothingFreed = this.#aclBytes + storedBytes([entry])
+    const changedEntries = this.acl.apply(entry, change)
+    this.#saveAclEntries(changedEntries, nowMs)
 
-    return bytesIfNothingFreed - this.#rosterBytes
+    return bytesIfNothingFreed - this.#aclBytes
   }
 
   /** Adds the envelopes to an entry that was stored without them. */
   addEnvelopes({ version, envelopes }: LogEntry, nowMs: number): void {
-    this.#saveRosterEntries([this.roster.setEnvelopes(version, envelopes)], nowMs)
+    this.#saveAclEntries([this.acl.setEnvelopes(version, envelopes)], nowMs)
   }
 
   /**
-   * Encodes as many roster entries as fit into a page, for a client that has this version. Only the
+   * Encodes as many ACL entries as fit into a page, for a client that has this version. Only the
    * last entry of a run is signed, so a page never ends within one.
    */
-  rosterEntriesAfter(version: number): Uint8Array[] {
+  aclEntriesAfter(version: number): Uint8Array[] {
     const page: LogEntry[] = []
-    for (const run of splitIntoRuns(this.roster.entries.slice(version))) {
+    for (const run of splitIntoRuns(this.acl.entries.slice(version))) {
       if (storedBytes(page) >= CHUNK_BYTES) {
         break
       }
@@ -278,14 +278,14 @@ export class LogStore {
 
   /** A deleted document can be restored for a while. This is when it is erased for good. */
   get erasesAtMs(): number | undefined {
-    const { deletion } = this.roster
-    return deletion && (this.#rosterRow(deletion.version)?.atMs ?? 0) + UNDELETE_PERIOD_MS
+    const { deletion } = this.acl
+    return deletion && (this.#aclRow(deletion.version)?.atMs ?? 0) + UNDELETE_PERIOD_MS
   }
 
   /** Returns when the edge stored the entry that added this member or invitation. */
-  addedAtMs(slot: RosterSlot): number {
-    // `since` is the roster's version just after that entry, which was then its last row.
-    return this.#rosterRow(slot.since - 1)?.atMs ?? 0
+  addedAtMs(slot: AclSlot): number {
+    // `since` is the ACL's version just after that entry, which was then its last row.
+    return this.#aclRow(slot.since - 1)?.atMs ?? 0
   }
 
   // ---- checkpoints and backups ------------------------------------------------------------------
@@ -306,8 +306,8 @@ export class LogStore {
     const spansBefore = this.#spans
 
     // Backups protect an admin from other members. They are needless if all users share one place
-    // in the roster, as in a private or password-protected document.
-    if (this.roster.slots.length > 1) {
+    // in the ACL, as in a private or password-protected document.
+    if (this.acl.slots.length > 1) {
       this.#saveBackups(afterCheckpoint(this.#backups, this.#currentSpan, nowMs))
     }
 
@@ -329,7 +329,7 @@ export class LogStore {
     return this.#deleteUnusedRows(spansBefore)
   }
 
-  /** Deletes everything but the roster, and returns the number of bytes freed. */
+  /** Deletes everything but the ACL, and returns the number of bytes freed. */
   deleteContent(): number {
     const spansBefore = this.#spans
 
@@ -382,18 +382,18 @@ export class LogStore {
     return this.#rows.get(entryKey(seq)) as EntryRow & CountedPosition
   }
 
-  #rosterRow(version: number): EntryRow | undefined {
-    return this.#rows.get(rosterKey(version))
+  #aclRow(version: number): EntryRow | undefined {
+    return this.#rows.get(aclKey(version))
   }
 
   /** A row that is written again keeps its date. */
-  #saveRosterEntries(entries: readonly LogEntry[], nowMs: number): void {
+  #saveAclEntries(entries: readonly LogEntry[], nowMs: number): void {
     for (const entry of entries) {
-      const atMs = this.#rosterRow(entry.version)?.atMs ?? nowMs
-      this.#rows.put(rosterKey(entry.version), toRow(entry, atMs))
+      const atMs = this.#aclRow(entry.version)?.atMs ?? nowMs
+      this.#rows.put(aclKey(entry.version), toRow(entry, atMs))
     }
 
-    this.#rosterBytes = storedBytes(this.roster.entries)
+    this.#aclBytes = storedBytes(this.acl.entries)
   }
 
   #saveBackups(backups: Backups<LogSpan>): void {

@@ -1,4 +1,4 @@
-// Calculates what a change to a document's roster costs in its writer's storage budget.
+// Calculates what a change to a document's ACL costs in its writer's storage budget.
 //
 // An admin must be able to remove a member and rotate the keys even if the budget is used up. So
 // each entry that adds a slot pays in advance for one `remove`.
@@ -11,7 +11,7 @@ import {
   type LogEntry,
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
-import type { KeyRotation, RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { KeyRotation, AclChange, AclSlot } from '../../protocol/documents/roster-slot.ts'
 import { type LogStore, storageCost, storedBytes, WRITES_PER_ROW } from './log-store.ts'
 
 /**
@@ -20,13 +20,13 @@ import { type LogStore, storageCost, storedBytes, WRITES_PER_ROW } from './log-s
  */
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
 
-/** The roster entries that add a slot. */
+/** The ACL entries that add a slot. */
 const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace', 'group']
 /** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
 const REMOVAL_BYTES = SIZES.signature + 256
 
 /**
- * The roster entries with which users lock out a thief, or undo what the thief has done. They may
+ * The ACL entries with which users lock out a thief, or undo what the thief has done. They may
  * be paid from a reserve, so that they still work when the normal storage budget is used up.
  */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
@@ -48,7 +48,7 @@ export function runCost(run: readonly LogEntry[]): Amount {
 }
 
 /** True for a demotion and for `RESERVE_KINDS`. `change` is that of the run's first entry. */
-export function mayUseReserve(run: readonly LogEntry[], change: RosterChange): boolean {
+export function mayUseReserve(run: readonly LogEntry[], change: AclChange): boolean {
   const isDemotion = run.length === 1 && change.added?.isDemoted === true
   return isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
 }
@@ -64,7 +64,7 @@ function envelopeBytes({ envelopes }: LogEntry): number {
  */
 export function unpaidEnvelopeBytes(
   entry: LogEntry,
-  { rotation }: RosterChange,
+  { rotation }: AclChange,
   isPrepaid: boolean,
 ): number {
   const allEnvelopeBytes = (rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
@@ -79,7 +79,7 @@ export function unpaidEnvelopeBytes(
  * An admin could pad a `remove` to store data for free, so it counts as prepaid only if it is no
  * larger than an honest one. Its envelopes are not counted, because they replace older ones.
  */
-export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterChange): boolean {
+export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: AclChange): boolean {
   const { ended = [], rotation } = change
   if (entry.kind !== 'remove' || rotation === undefined) {
     return false
@@ -97,12 +97,12 @@ export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterC
 /** True if the slots that lose the keys in this rotation have at least `count` edits in the log. */
 function hasEditsToRetain(log: LogStore, rotation: KeyRotation, count: number): boolean {
   const losesKeys = (slotNumber: number) => {
-    const hasLostKeysEarlier = log.roster.isRotatedOut(slotNumber)
+    const hasLostKeysEarlier = log.acl.isRotatedOut(slotNumber)
     if (hasLostKeysEarlier) {
       return false
     }
 
-    const slot = log.roster.slots[slotNumber] as RosterSlot
+    const slot = log.acl.slots[slotNumber] as AclSlot
     return !rotation.envelopes.has(slot)
   }
 

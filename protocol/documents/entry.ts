@@ -1,4 +1,4 @@
-// The layout of a document's signed entries, and of their bodies. The roster and the log share the
+// The layout of a document's signed entries, and of their bodies. The ACL and the log share the
 // type `LogEntry`.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
@@ -13,7 +13,7 @@ const KINDS = [
   'largeEdit', // An edit whose content is stored beside the entry.
   'checkpoint', // A snapshot that replaces the log's beginning.
 
-  // The roster.
+  // The ACL.
   'create',
   'invite',
   'join', // Turns an invitation into a member.
@@ -57,12 +57,12 @@ const FIELDS = t.prefixed(
     kind: t.oneOf(...KINDS),
     /** A number with which the application marks its data model. */
     schema: t.u16,
-    /** The roster's version, which is how many of its entries the signer had seen. */
+    /** The ACL's version, which is how many of its entries the signer had seen. */
     version: t.u16,
-    /** The number of the signer's slot in the roster. */
+    /** The number of the signer's slot in the ACL. */
     signer: t.u16,
     /**
-     * In a roster entry, this is the hash of the previous roster entry. In an edit, it is the hash
+     * In an ACL entry, this is the hash of the previous ACL entry. In an edit, it is the hash
      * of the last edit that the same tab signed.
      */
     previous: t.bytes(SIZES.hash),
@@ -78,7 +78,7 @@ interface SignedContent {
   /** Empty if the signature of a later entry, which is sent along with this one, covers it. */
   readonly signature: Uint8Array
   /**
-   * The key envelopes of a roster entry. Only their hash is signed, so that they can be dropped
+   * The key envelopes of an ACL entry. Only their hash is signed, so that they can be dropped
    * once a removal has replaced the keys.
    */
   readonly envelopes: readonly Uint8Array[]
@@ -91,7 +91,7 @@ export interface LogEntry extends EntryFields, SignedContent {
 
 export const isEdit = ({ kind }: EntryFields) => kind === 'edit' || kind === 'largeEdit'
 
-export const isRosterEntry = (entry: EntryFields) => !isEdit(entry) && entry.kind !== 'checkpoint'
+export const isAclEntry = (entry: EntryFields) => !isEdit(entry) && entry.kind !== 'checkpoint'
 
 const SIGNED = t.record({
   signature: t.sized(t.rest),
@@ -114,7 +114,7 @@ export function encodedSize(entry: SignedContent): number {
 }
 
 /**
- * True if a signature on the roster entry `next` also proves the entry before it, because the same
+ * True if a signature on the ACL entry `next` also proves the entry before it, because the same
  * admin made both, and `next` contains the other's hash.
  */
 export function isCoveredBy(entry: LogEntry, next: LogEntry): boolean {
@@ -123,7 +123,7 @@ export function isCoveredBy(entry: LogEntry, next: LogEntry): boolean {
 }
 
 /**
- * Splits roster entries into runs. A run ends with the first entry that has a signature, and can
+ * Splits ACL entries into runs. A run ends with the first entry that has a signature, and can
  * only be verified as a whole.
  */
 export function splitIntoRuns(entries: readonly LogEntry[]): LogEntry[][] {
@@ -164,7 +164,7 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
 }
 
 /**
- * True for the roster entries that the edge refuses from a user whose token is read-only. That
+ * True for the ACL entries that the edge refuses from a user whose token is read-only. That
  * includes a `remove` that only rotates the keys, because its author could lock the others out by
  * giving them useless envelopes.
  */
@@ -218,6 +218,6 @@ export type MemberRecord = t.Infer<typeof MEMBER_RECORD>
 export const encodeMemberRecord = (record: MemberRecord): Uint8Array =>
   t.encode(MEMBER_RECORD, record)
 
-// These two take their field from a `Reader` of a roster entry's body.
+// These two take their field from a `Reader` of an ACL entry's body.
 export const readMemberRecord = MEMBER_RECORD.read
 export const readRole = t.oneOf(...ROLES).read

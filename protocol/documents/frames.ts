@@ -31,7 +31,7 @@ const TYPES = {
   /** Payload: a `ReadRequest`. The answer is `page` or `denied`. */
   read: 0x80,
   /**
-   * Payload: an entry of the log or the roster. Number: 0, or for a roster entry that the client
+   * Payload: an entry of the log or the ACL. Number: 0, or for an ACL entry that the client
    * has just made, the first seq that it has not read. A removal is `stale` if that seq exists.
    */
   append: 0x81,
@@ -43,7 +43,7 @@ const TYPES = {
   sweep: 0x84,
   /** Number: the checkpoint's seq. Payload: the part's index (4 bytes). */
   downloadCheckpoint: 0x85,
-  /** Payload: a list of roster entries, of which only the last is signed. */
+  /** Payload: a list of ACL entries, of which only the last is signed. */
   appendRun: 0x86,
   /**
    * Asks for the content as it was at a date, and returns a `VersionPage`. Number: the last seq
@@ -64,7 +64,7 @@ const TYPES = {
 
   /** Payload: a `LogPage`. Once the client has caught up, each new entry arrives in one. */
   page: 0x90,
-  /** Number: the edge's roster version. Payload: an index into `DENIALS` (1 byte). */
+  /** Number: the edge's ACL version. Payload: an index into `DENIALS` (1 byte). */
   denied: 0x91,
   /** Number: an index into `RESULTS`. Payload: the requested data, if any. */
   result: 0x92,
@@ -87,7 +87,7 @@ const TYPES = {
 } as const
 
 /**
- * Why the edge has denied a key: it is not in the roster, its membership has ended, or its
+ * Why the edge has denied a key: it is not in the ACL, its membership has ended, or its
  * membership has moved to another key. In a room's document, everyone with the same role shares one
  * membership, and `wrong-role` means that the user's token has a different role.
  */
@@ -96,7 +96,7 @@ export type Denial = (typeof DENIALS)[number]
 
 export const RESULTS = [
   'ok',
-  /** The log or the roster has changed. */
+  /** The log or the ACL has changed. */
   'stale',
   /** Upload the entry's blob, and append the entry again. */
   'needs-blob',
@@ -161,7 +161,7 @@ const READ = t.extensible(
   t.record({
     /** The secret that identifies a member to the edge. */
     accessKey: t.bytes(SIZES.hash),
-    rosterVersion: t.u16,
+    aclVersion: t.u16,
     /** Where the client's checkpoint ends, or 0 if it has none. */
     checkpointSeq: t.u32,
     /** The client's last entry of the log, and the running hash of all entries up to that. */
@@ -182,15 +182,15 @@ const PAGE = t.extensible(
   t.record({
     /** The bits of `PAGE_FLAGS`. */
     flags: t.u8,
-    rosterVersion: t.u16,
-    /** The hash of the last entry of the edge's roster. */
-    rosterHash: hash,
-    /** The version up to which the edge's roster has every member's encrypted keys. */
+    aclVersion: t.u16,
+    /** The hash of the last entry of the edge's ACL. */
+    aclHash: hash,
+    /** The version up to which the edge's ACL has every member's encrypted keys. */
     envelopesCompleteUpTo: t.u16,
     /** The sequence number that precedes the first of `entries`. */
     after: t.u32,
-    /** Roster entries that the client lacks. */
-    roster: ENTRY_LIST,
+    /** ACL entries that the client lacks. */
+    acl: ENTRY_LIST,
     /** The checkpoint's entry. It is empty if there is none, or if the client has it. */
     checkpoint: ENTRY,
     entries: ENTRY_LIST,
@@ -252,7 +252,7 @@ export interface AppendRequest {
   readonly kind: 'append'
   readonly bytes: Uint8Array
   /**
-   * For a roster entry that the client has just made, the first seq that it has not read. Undefined
+   * For an ACL entry that the client has just made, the first seq that it has not read. Undefined
    * if the client merely passes on an existing entry that the edge lacks.
    */
   readonly firstUnreadSeq: number | undefined

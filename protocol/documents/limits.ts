@@ -6,7 +6,7 @@ import { integer } from '../core/edge/settings/setting-types.ts'
 // ---- settings, which the edge's operator can change ---------------------------------------------
 
 export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
-  'Maximum size of a shared document in bytes, including its roster and checkpoint but not its two backups. Further edits stay on their devices with the error `too-large`. 0 disables document storage',
+  'Maximum size of a shared document in bytes, including its list of members and checkpoint but not its two backups. Further edits stay on their devices with the error `too-large`. 0 disables document storage',
   { default: 64 * MIB, min: 0, max: 1024 * MIB },
 )
 export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
@@ -28,7 +28,7 @@ export const DOCUMENT_CHECKPOINT_ENTRIES = 500
 export const DOCUMENT_KEEP_ALIVE_MS = 90 * DAY_MS
 
 /**
- * Maximum number of members plus unused invitations. Each of them adds 1.2 kB to the roster entry
+ * Maximum number of members plus unused invitations. Each of them adds 1.2 kB to the ACL entry
  * that rotates the keys. `invite` rejects once the limit is reached.
  */
 export const DOCUMENT_MEMBERS_MAX = 256

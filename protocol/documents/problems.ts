@@ -76,7 +76,7 @@ export function toWriteProblem(result: RequestResult | undefined): WriteProblem 
   return result === 'too-large' || result === 'quota' ? result : undefined
 }
 
-/** Returns the error for a change to the roster that the edge has not stored. */
+/** Returns the error for a change to the ACL that the edge has not stored. */
 export function refusedChangeError(result: RequestResult | undefined): WaypostError {
   return result === 'too-large' || result === 'quota'
     ? problemError(result)

@@ -15,5 +15,5 @@ export interface CheckpointRequest {
   readonly base: number
   readonly position: LogPosition
   /** The version of the document's list of members. */
-  readonly rosterVersion: number
+  readonly aclVersion: number
 }

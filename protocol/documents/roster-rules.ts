@@ -1,6 +1,6 @@
-// The rules for who may change a document's roster (roster.ts). There is one function for each kind
+// The rules for who may change a document's ACL (roster.ts). There is one function for each kind
 // of entry. It parses the entry's body, and returns the change that the entry makes, or undefined
-// if that change is not allowed. Nothing here modifies the roster. The fields of a body are read in
+// if that change is not allowed. Nothing here modifies the ACL. The fields of a body are read in
 // the order in which they lie on the wire.
 
 import { equalBytes, type Reader } from '../core/base/bytes.ts'
@@ -16,49 +16,49 @@ import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
 import {
   type EnvelopeLocation,
   isPasswordSlot,
-  type RosterChange,
-  type RosterSlot,
+  type AclChange,
+  type AclSlot,
 } from './roster-slot.ts'
 
 /**
- * Maximum number of slots over a document's lifetime, so that roster versions fit in 16 bits. An
+ * Maximum number of slots over a document's lifetime, so that ACL versions fit in 16 bits. An
  * invitation and the member who uses it take one slot each.
  */
 const SLOTS_MAX = 20_000
 
 /**
  * How often a member who is not an admin may replace its key. Each replacement adds an entry and
- * causes a rotation, so without a limit a reader could fill the roster. Beyond it, the edge refuses
+ * causes a rotation, so without a limit a reader could fill the ACL. Beyond it, the edge refuses
  * the entry, and an admin has to add the member's new identity.
  */
 export const REPLACEMENTS_MAX = 8
 
-/** How often a document can be deleted, so that its roster's versions keep fitting in 16 bits. */
+/** How often a document can be deleted, so that its ACL's versions keep fitting in 16 bits. */
 const DELETIONS_MAX = 100
 
 /** A rotation includes the previous epoch's key, encrypted with the new epoch's. */
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
-/** What the rules need to know about the roster before the entry. */
-export interface RosterState {
+/** What the rules need to know about the ACL before the entry. */
+export interface AclState {
   /** The number of entries. */
   readonly version: number
   /** How often the keys have been rotated. */
   readonly epoch: number
   /** All slots that there have ever been. */
-  readonly slots: readonly RosterSlot[]
+  readonly slots: readonly AclSlot[]
   /** The slots of the current members and of the unused invitations. */
-  readonly active: readonly RosterSlot[]
-  readonly members: readonly RosterSlot[]
+  readonly active: readonly AclSlot[]
+  readonly members: readonly AclSlot[]
   readonly hasGroups: boolean
   readonly isDeleted: boolean
   readonly deletionCount: number
   /** True if somebody knows current keys that they must no longer have. */
   readonly needsNewKeys: boolean
   /** Returns the active slot with this id. */
-  find(id: Uint8Array): RosterSlot | undefined
+  find(id: Uint8Array): AclSlot | undefined
   /** Returns the signer's slot, if it was active at the entry's version. */
-  signerOf(entry: EntryFields): RosterSlot | undefined
+  signerOf(entry: EntryFields): AclSlot | undefined
 }
 
 /**
@@ -72,81 +72,81 @@ export const isAllowedWhileDeleted = (kind: EntryKind) => kind === 'replace' || 
  * allowed but affects no slot. Throws a WireError if `body` is malformed.
  */
 export function decideChange(
-  roster: RosterState,
+  acl: AclState,
   entry: EntryFields,
   body: Reader,
-): RosterChange | undefined {
+): AclChange | undefined {
   const { kind } = entry
-  if (roster.version === 0) {
+  if (acl.version === 0) {
     return kind === 'create' ? create(body) : undefined
   }
 
-  const signer = roster.signerOf(entry)
+  const signer = acl.signerOf(entry)
   if (signer === undefined) {
     return undefined
   }
 
   // Before anything else can happen to a deleted document, an admin has to undelete it.
-  if (roster.isDeleted && !isAllowedWhileDeleted(kind)) {
+  if (acl.isDeleted && !isAllowedWhileDeleted(kind)) {
     return kind === 'undelete' ? undelete(signer) : undefined
   }
 
   // An invitation can do nothing but let its holder join.
   if (signer.invitation !== undefined) {
-    return kind === 'join' ? join(roster, signer, body) : undefined
+    return kind === 'join' ? join(acl, signer, body) : undefined
   }
 
-  // The roster of a password-protected document never changes, because all its users share a
+  // The ACL of a password-protected document never changes, because all its users share a
   // single slot.
   if (isPasswordSlot(signer)) {
     return undefined
   }
 
-  // A group may not change the roster. All of its users share its key, so any one of them could
+  // A group may not change the ACL. All of its users share its key, so any one of them could
   // otherwise lock out the others.
   if (signer.isGroup) {
     return undefined
   }
 
   // A room's document has no individual members (see `addGroup`).
-  if (roster.hasGroups && (kind === 'invite' || kind === 'add')) {
+  if (acl.hasGroups && (kind === 'invite' || kind === 'add')) {
     return undefined
   }
 
   if (kind === 'leave') {
-    return leave(roster, signer)
+    return leave(acl, signer)
   }
 
   if (kind === 'replace') {
-    return replaceKey(roster, signer, body)
+    return replaceKey(acl, signer, body)
   }
 
-  return signer.role === 'admin' ? decideAdminChange(roster, kind, signer, body) : undefined
+  return signer.role === 'admin' ? decideAdminChange(acl, kind, signer, body) : undefined
 }
 
 function decideAdminChange(
-  roster: RosterState,
+  acl: AclState,
   kind: EntryKind,
-  signer: RosterSlot,
+  signer: AclSlot,
   body: Reader,
-): RosterChange | undefined {
+): AclChange | undefined {
   switch (kind) {
     case 'delete':
-      return roster.deletionCount < DELETIONS_MAX ? {} : undefined
+      return acl.deletionCount < DELETIONS_MAX ? {} : undefined
     case 'invite':
-      return invite(roster, signer, body)
+      return invite(acl, signer, body)
     case 'add':
-      return add(roster, signer, body)
+      return add(acl, signer, body)
     case 'group':
-      return addGroup(roster, body)
+      return addGroup(acl, body)
     case 'remove':
-      return removeAndRotate(roster, signer, body)
+      return removeAndRotate(acl, signer, body)
     default:
       return undefined
   }
 }
 
-function create(body: Reader): RosterChange {
+function create(body: Reader): AclChange {
   const added = { role: readRole(body), ...readMemberRecord(body) }
 
   // The document's id is derived from the creator's id and this salt.
@@ -154,39 +154,39 @@ function create(body: Reader): RosterChange {
   return { added, salt }
 }
 
-function undelete(signer: RosterSlot): RosterChange | undefined {
+function undelete(signer: AclSlot): AclChange | undefined {
   const isAdmin = signer.role === 'admin' && signer.invitation === undefined
   return isAdmin ? {} : undefined
 }
 
-function invite(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
+function invite(acl: AclState, signer: AclSlot, body: Reader): AclChange | undefined {
   const added = {
     role: readRole(body),
     ...readMemberRecord(body),
     invitation: { by: signer.number, atSeconds: body.u32() },
-    envelope: readEnvelopeLocation(roster, body),
+    envelope: readEnvelopeLocation(acl, body),
   }
 
-  const isFull = roster.active.length >= DOCUMENT_MEMBERS_MAX || roster.slots.length >= SLOTS_MAX
-  return isFull || isIdInUse(roster, added.id) ? undefined : { added }
+  const isFull = acl.active.length >= DOCUMENT_MEMBERS_MAX || acl.slots.length >= SLOTS_MAX
+  return isFull || isIdInUse(acl, added.id) ? undefined : { added }
 }
 
 /** Adds a member, or changes the role of a member other than the signer. */
-function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
+function add(acl: AclState, signer: AclSlot, body: Reader): AclChange | undefined {
   const added = {
     role: readRole(body),
     ...readMemberRecord(body),
-    envelope: readEnvelopeLocation(roster, body),
+    envelope: readEnvelopeLocation(acl, body),
   }
 
-  const existing = roster.find(added.id)
+  const existing = acl.find(added.id)
   const changesOwnRole = existing === signer
   const isInvitation = existing?.invitation !== undefined
-  if (changesOwnRole || isInvitation || roster.slots.length >= SLOTS_MAX) {
+  if (changesOwnRole || isInvitation || acl.slots.length >= SLOTS_MAX) {
     return undefined
   }
 
-  if (existing === undefined && roster.active.length >= DOCUMENT_MEMBERS_MAX) {
+  if (existing === undefined && acl.active.length >= DOCUMENT_MEMBERS_MAX) {
     return undefined
   }
 
@@ -206,19 +206,19 @@ function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChang
  * members, an admin could use a group to pass off its own key as another member's. A document
  * therefore has either groups or individual members, never both.
  */
-function addGroup(roster: RosterState, body: Reader): RosterChange | undefined {
+function addGroup(acl: AclState, body: Reader): AclChange | undefined {
   const added = {
     role: readRole(body),
     ...readMemberRecord(body),
-    envelope: readEnvelopeLocation(roster, body),
+    envelope: readEnvelopeLocation(acl, body),
     isGroup: true,
   }
 
-  // A roster that has grown beyond its `create` entry without a group is one of individual members.
-  const hasIndividualMembers = roster.version > 1 && !roster.hasGroups
-  const hasGroupForRole = roster.active.some(({ role }) => role === added.role)
-  const isFull = roster.slots.length >= SLOTS_MAX
-  if (hasIndividualMembers || hasGroupForRole || isFull || isIdInUse(roster, added.id)) {
+  // An ACL that has grown beyond its `create` entry without a group is one of individual members.
+  const hasIndividualMembers = acl.version > 1 && !acl.hasGroups
+  const hasGroupForRole = acl.active.some(({ role }) => role === added.role)
+  const isFull = acl.slots.length >= SLOTS_MAX
+  if (hasIndividualMembers || hasGroupForRole || isFull || isIdInUse(acl, added.id)) {
     return undefined
   }
 
@@ -229,10 +229,10 @@ function addGroup(roster: RosterState, body: Reader): RosterChange | undefined {
  * Turns an invitation into a member. Someone who is a member already may use an invitation only
  * to get a higher role, and their old slot then ends.
  */
-function join(roster: RosterState, invitation: RosterSlot, body: Reader): RosterChange | undefined {
+function join(acl: AclState, invitation: AclSlot, body: Reader): AclChange | undefined {
   const { role } = invitation
-  const added = { role, ...readMemberRecord(body), envelope: readEnvelopeLocation(roster, body) }
-  const existing = roster.find(added.id)
+  const added = { role, ...readMemberRecord(body), envelope: readEnvelopeLocation(acl, body) }
+  const existing = acl.find(added.id)
   if (existing && !isLowerRole(existing.role, role)) {
     return undefined
   }
@@ -245,8 +245,8 @@ function join(roster: RosterState, invitation: RosterSlot, body: Reader): Roster
 }
 
 /** The last admin may not leave, because then nobody could rotate the keys or undo a deletion. */
-function leave(roster: RosterState, signer: RosterSlot): RosterChange | undefined {
-  const hasOtherAdmin = roster.members.some((slot) => slot !== signer && slot.role === 'admin')
+function leave(acl: AclState, signer: AclSlot): AclChange | undefined {
+  const hasOtherAdmin = acl.members.some((slot) => slot !== signer && slot.role === 'admin')
   return hasOtherAdmin ? { ended: [signer] } : undefined
 }
 
@@ -256,22 +256,22 @@ function leave(roster: RosterState, signer: RosterSlot): RosterChange | undefine
  * the rotation is left to an admin.
  */
 function replaceKey(
-  roster: RosterState,
-  signer: RosterSlot,
+  acl: AclState,
+  signer: AclSlot,
   body: Reader,
-): RosterChange | undefined {
+): AclChange | undefined {
   const { number, role, replaces } = signer
   const count = (replaces?.count ?? 0) + 1
   const added = {
     role,
     ...readMemberRecord(body),
-    envelope: readEnvelopeLocation(roster, body),
+    envelope: readEnvelopeLocation(acl, body),
     replaces: { slot: number, count },
   }
 
   const isTooOften = role !== 'admin' && count > REPLACEMENTS_MAX
-  const isFull = roster.slots.length >= SLOTS_MAX
-  if (isTooOften || isFull || isIdInUse(roster, added.id)) {
+  const isFull = acl.slots.length >= SLOTS_MAX
+  if (isTooOften || isFull || isIdInUse(acl, added.id)) {
     return undefined
   }
 
@@ -280,13 +280,13 @@ function replaceKey(
 
 /** Ends some slots and starts a new epoch. The list is empty if the entry only rotates the keys. */
 function removeAndRotate(
-  roster: RosterState,
-  signer: RosterSlot,
+  acl: AclState,
+  signer: AclSlot,
   body: Reader,
-): RosterChange | undefined {
+): AclChange | undefined {
   const slotNumbers = readList(body, () => body.u16())
-  const ended = roster.active.filter(({ number }) => slotNumbers.includes(number))
-  const isPointless = ended.length === 0 && !roster.needsNewKeys
+  const ended = acl.active.filter(({ number }) => slotNumbers.includes(number))
+  const isPointless = ended.length === 0 && !acl.needsNewKeys
   if (ended.includes(signer) || isPointless) {
     return undefined
   }
@@ -296,15 +296,15 @@ function removeAndRotate(
   const previousKey = body.bytes(PREVIOUS_KEY_BYTES)
 
   // The new epoch has one envelope for each slot that stays.
-  const staying = roster.active.filter((slot) => !ended.includes(slot))
-  const location = { ...readEnvelopeLocation(roster, body), epoch: roster.epoch + 1 }
+  const staying = acl.active.filter((slot) => !ended.includes(slot))
+  const location = { ...readEnvelopeLocation(acl, body), epoch: acl.epoch + 1 }
   const envelopes = new Map(staying.map((slot, index) => [slot, { ...location, index }]))
 
   return { ended, rotation: { previousKey, envelopes, retained } }
 }
 
-function isIdInUse(roster: RosterState, id: Uint8Array): boolean {
-  return roster.find(id) !== undefined
+function isIdInUse(acl: AclState, id: Uint8Array): boolean {
+  return acl.find(id) !== undefined
 }
 
 function readList<Item>(body: Reader, readItem: () => Item): Item[] {
@@ -316,15 +316,15 @@ function readList<Item>(body: Reader, readItem: () => Item): Item[] {
  * Returns the location of this entry's first envelope. The envelopes are attached to the entry
  * outside its signed body, which contains only their hash.
  */
-function readEnvelopeLocation(roster: RosterState, body: Reader): EnvelopeLocation {
-  return { epoch: roster.epoch, entryIndex: roster.version, index: 0, hash: body.bytes(SIZES.hash) }
+function readEnvelopeLocation(acl: AclState, body: Reader): EnvelopeLocation {
+  return { epoch: acl.epoch, entryIndex: acl.version, index: 0, hash: body.bytes(SIZES.hash) }
 }
 
 /**
  * The edge recognizes a member by the `accessHash` in its slot. True if the change adds a slot with
  * another member's hash, with which the new member could take over the other's sockets.
  */
-export function copiesAccessHash({ slots }: RosterState, { added }: RosterChange): boolean {
+export function copiesAccessHash({ slots }: AclState, { added }: AclChange): boolean {
   if (added === undefined) {
     return false
   }

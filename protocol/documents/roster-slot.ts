@@ -1,4 +1,4 @@
-// The records of a document's roster (roster.ts): its slots and epochs, and the changes to them.
+// The records of a document's ACL (roster.ts): its slots and epochs, and the changes to them.
 
 import { SECOND_MS } from '../core/base/units.ts'
 import type { DocumentRole, MemberRecord } from './entry.ts'
@@ -11,13 +11,13 @@ interface Invitation {
   readonly atSeconds: number
 }
 
-export interface RosterSlot extends MemberRecord {
+export interface AclSlot extends MemberRecord {
   /** Entries identify their signer by this number, which is never reused. */
   readonly number: number
   readonly role: DocumentRole
-  /** The first roster version that includes this slot. */
+  /** The first ACL version that includes this slot. */
   readonly since: number
-  /** The first roster version that no longer includes this slot. Infinity while it is active. */
+  /** The first ACL version that no longer includes this slot. Infinity while it is active. */
   until: number
   /** Set if the slot is an invitation, and not a member. */
   readonly invitation?: Invitation
@@ -45,7 +45,7 @@ export interface RosterSlot extends MemberRecord {
 
 export interface EnvelopeLocation {
   readonly epoch: number
-  /** The index of the roster entry that carries the envelope. */
+  /** The index of the ACL entry that carries the envelope. */
   readonly entryIndex: number
   /** The position among that entry's envelopes. */
   readonly index: number
@@ -53,12 +53,12 @@ export interface EnvelopeLocation {
   readonly hash: Uint8Array
 }
 
-/** The effect of a valid roster entry. */
-export interface RosterChange {
+/** The effect of a valid ACL entry. */
+export interface AclChange {
   /** The slot that the entry adds. */
-  readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
+  readonly added?: Omit<AclSlot, 'number' | 'since' | 'until'>
   /** The slots that the entry ends. */
-  readonly ended?: readonly RosterSlot[]
+  readonly ended?: readonly AclSlot[]
   /** In a document's first entry, the salt from which the document's id is derived. */
   readonly salt?: Uint8Array
   /** The new member's own signature, which crypto/signatures.ts checks. */
@@ -71,13 +71,13 @@ export interface KeyRotation {
   /** The previous epoch's read key, encrypted with the new one. */
   readonly previousKey: Uint8Array
   /** One for each slot that stays. */
-  readonly envelopes: ReadonlyMap<RosterSlot, EnvelopeLocation>
+  readonly envelopes: ReadonlyMap<AclSlot, EnvelopeLocation>
   /** The hashes of the removed members' edits that stay valid. */
   readonly retained: readonly Uint8Array[]
 }
 
 /** Returns who holds the slot's keys. Only those of a `member` belong to one identity. */
-export function slotKind(slot: RosterSlot): 'member' | 'invitation' | 'group' | 'password' {
+export function slotKind(slot: AclSlot): 'member' | 'invitation' | 'group' | 'password' {
   if (slot.invitation !== undefined) {
     return 'invitation'
   }
@@ -93,7 +93,7 @@ export function slotKind(slot: RosterSlot): 'member' | 'invitation' | 'group' | 
  * True for the only slot of a password-protected document, which all of its users share. Slot 0 is
  * the creator's, and in any other document the creator is an admin.
  */
-export function isPasswordSlot({ number, role }: RosterSlot): boolean {
+export function isPasswordSlot({ number, role }: AclSlot): boolean {
   return number === 0 && role !== 'admin'
 }
 

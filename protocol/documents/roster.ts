@@ -1,4 +1,4 @@
-// A document's roster. The edge and the client both use this class, so they reach the same
+// A document's ACL. The edge and the client both use this class, so they reach the same
 // decisions.
 //
 // A version is always a number of entries. An entry names the version that it builds on, which is
@@ -10,18 +10,18 @@ import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
 import { type EntryFields, isEdit, type LogEntry, ZERO_HASH } from './entry.ts'
 import { copiesAccessHash, decideChange, isAllowedWhileDeleted } from './roster-rules.ts'
-import type { EnvelopeLocation, KeyRotation, RosterChange, RosterSlot } from './roster-slot.ts'
+import type { EnvelopeLocation, KeyRotation, AclChange, AclSlot } from './roster-slot.ts'
 
 interface Epoch {
-  /** The first roster version of this epoch. */
+  /** The first ACL version of this epoch. */
   readonly since: number
   /** The previous epoch's read key, encrypted with this epoch's key. */
   readonly previousKey?: Uint8Array
 }
 
-export class DocumentRoster {
+export class DocumentAcl {
   readonly entries: LogEntry[] = []
-  readonly slots: RosterSlot[] = []
+  readonly slots: AclSlot[] = []
   readonly epochs: Epoch[] = [{ since: 0 }]
   /** The hashes of removed members' entries that an admin has declared still valid. */
   readonly #retainedHashes = new Set<string>()
@@ -69,7 +69,7 @@ export class DocumentRoster {
   }
 
   /** The slots of the current members and of the unused invitations. */
-  get active(): RosterSlot[] {
+  get active(): AclSlot[] {
     return this.slots.filter(({ until }) => until > this.version)
   }
 
@@ -78,7 +78,7 @@ export class DocumentRoster {
     return slot !== undefined && slot.until > this.version
   }
 
-  get members(): RosterSlot[] {
+  get members(): AclSlot[] {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
 
@@ -121,7 +121,7 @@ export class DocumentRoster {
     return this.entries[entryIndex]?.envelopes[index]
   }
 
-  /** Replaces the envelopes of an entry in the roster, and returns the entry to store. */
+  /** Replaces the envelopes of an entry in the ACL, and returns the entry to store. */
   setEnvelopes(entryIndex: number, envelopes: readonly Uint8Array[]): LogEntry {
     const entry = { ...(this.entries[entryIndex] as LogEntry), envelopes }
     this.entries[entryIndex] = entry
@@ -144,17 +144,17 @@ export class DocumentRoster {
   }
 
   /** Returns the active member or unused invitation with this id. */
-  find(id: Uint8Array): RosterSlot | undefined {
+  find(id: Uint8Array): AclSlot | undefined {
     return this.active.find((slot) => equalBytes(slot.id, id))
   }
 
   /** Returns the entry that has ended a slot, or undefined while it is active. */
-  endingEntryOf({ until }: RosterSlot): LogEntry | undefined {
+  endingEntryOf({ until }: AclSlot): LogEntry | undefined {
     return this.#entryThatCreated(until)
   }
 
   /** Returns the slot to which a member has moved from this one by replacing its key. */
-  successorOf(slot: RosterSlot | undefined): RosterSlot | undefined {
+  successorOf(slot: AclSlot | undefined): AclSlot | undefined {
     return slot && this.slots.find(({ replaces }) => replaces?.slot === slot.number)
   }
 
@@ -163,9 +163,9 @@ export class DocumentRoster {
    * other keys. There can be several, because an id may be added again after it has moved. Removals
    * and demotions use this, so that a member cannot evade them by replacing its key.
    */
-  findWithSuccessors(id: Uint8Array): RosterSlot[] {
+  findWithSuccessors(id: Uint8Array): AclSlot[] {
     const ids = new Set([toBase64url(id)])
-    const isFollowed = (slot?: RosterSlot) => slot !== undefined && ids.has(toBase64url(slot.id))
+    const isFollowed = (slot?: AclSlot) => slot !== undefined && ids.has(toBase64url(slot.id))
 
     for (const slot of this.slots) {
       const predecessor = slot.replaces && this.slots[slot.replaces.slot]
@@ -178,7 +178,7 @@ export class DocumentRoster {
   }
 
   /** Returns the signer's slot, or undefined if the slot was not active at the entry's version. */
-  signerOf({ signer, version }: EntryFields): RosterSlot | undefined {
+  signerOf({ signer, version }: EntryFields): AclSlot | undefined {
     const slot = this.slots[signer]
     if (slot === undefined || version > this.version) {
       return undefined
@@ -217,13 +217,13 @@ export class DocumentRoster {
     return until <= this.epochSince
   }
 
-  // ---- changing the roster ----------------------------------------------------------------------
+  // ---- changing the ACL -------------------------------------------------------------------------
 
   /**
    * Returns the change that the entry would make, or undefined if the entry cannot validly be
-   * appended to the roster. Throws a WireError if the entry is malformed.
+   * appended to the ACL. Throws a WireError if the entry is malformed.
    */
-  planChange(entry: EntryFields): RosterChange | undefined {
+  planChange(entry: EntryFields): AclChange | undefined {
     const isNext =
       entry.version === this.version && equalBytes(entry.previous, this.hashAt(this.version))
     if (!isNext) {
@@ -246,7 +246,7 @@ export class DocumentRoster {
    * Appends an entry, and returns the entries to store. After a removal, they include the earlier
    * entries whose envelopes it has made obsolete.
    */
-  apply(entry: LogEntry, { added, ended = [], rotation }: RosterChange): LogEntry[] {
+  apply(entry: LogEntry, { added, ended = [], rotation }: AclChange): LogEntry[] {
     this.entries.push(entry)
     const since = this.version
 

@@ -1,5 +1,5 @@
 // A share tells a user that an admin has added them to a document. It holds no key: the document's
-// roster already has one for that user, so a share never expires and is useless to anyone else.
+// ACL already has one for that user, so a share never expires and is useless to anyone else.
 //
 // The edge stores a share beside the recipient's catalogue, and sends it on the catalogue's socket.
 // The recipient deletes the share once the catalogue lists the document, so the limits below apply

@@ -18,7 +18,7 @@
 // 4. Edits and checkpoints are appended only while `writeAccess` is `allowed`.
 // 5. A `sync()` resolves only once its edits have been read back from the log, and everything that
 //    the edge had at the time of the call has been read too.
-// 6. A change of the roster resolves only if a roster that the edge has confirmed shows it.
+// 6. A change of the ACL resolves only if an ACL that the edge has confirmed shows it.
 // 7. Until the machine has ended, it has a socket or a time at which it opens one.
 
 import { backoffMs } from '../core/base/backoff.ts'
@@ -51,7 +51,7 @@ import type {
   Job,
   LogRow,
   MembersView,
-  RosterCall,
+  AclCall,
   SyncCall,
   SyncEffect,
   SyncInput,
@@ -132,8 +132,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   /** How often we have asked for the group's key since we got a new one, or got in. */
   #keyRequestCount = 0
 
-  #edgeRosterVersion = 0
-  #hasRosterConflict = false
+  #edgeAclVersion = 0
+  #hasAclConflict = false
 
   // Writing
 
@@ -142,7 +142,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   #appendAtMs = NEVER
   #writeProblem: WriteProblem | undefined
   #rotationResult: Answer
-  readonly #rosterCalls = new Set<RosterCall>()
+  readonly #aclCalls = new Set<AclCall>()
 
   /** For each call, whether the edge has answered a request that we sent after it. */
   readonly #syncCalls = new Map<SyncCall, boolean>()
@@ -226,8 +226,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
         this.#wantsTurn = true
         break
 
-      case 'changeRoster':
-        this.#rosterCalls.add(input.call)
+      case 'changeAcl':
+        this.#aclCalls.add(input.call)
         this.#wantsTurn = true
         if (this.#stopped !== undefined) {
           this.#settle(input.call, this.#stopped)
@@ -236,7 +236,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
       case 'cancel':
         this.#syncCalls.delete(input.call as SyncCall)
-        this.#rosterCalls.delete(input.call as RosterCall)
+        this.#aclCalls.delete(input.call as AclCall)
         break
 
       case 'runAlone':
@@ -340,13 +340,13 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   *#runAlone(work: () => Promise<unknown>): Steps {
-    const { roster, invitation } = this.#members
-    const versionBefore = roster.version
+    const { acl, invitation } = this.#members
+    const versionBefore = acl.version
 
     yield* run('runAlone', work)
 
-    // The work may have brought roster entries from a peer, or an invitation.
-    if (roster.version !== versionBefore || this.#members.invitation !== invitation) {
+    // The work may have brought ACL entries from a peer, or an invitation.
+    if (acl.version !== versionBefore || this.#members.invitation !== invitation) {
       this.#wantsTurn = true
     }
   }
@@ -391,7 +391,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     this.#effects.push({ kind: 'disconnect' })
     this.#forgetConnection()
 
-    for (const call of this.#rosterCalls) {
+    for (const call of this.#aclCalls) {
       this.#settle(call, error)
     }
   }
@@ -439,16 +439,16 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   // ---- reading ----------------------------------------------------------------------------------
 
   /** Returns the frame that presents our key, and asks for what we lack. */
-  readFrame(rosterVersion = this.#members.roster.version): Uint8Array {
+  readFrame(aclVersion = this.#members.acl.version): Uint8Array {
     const { self, invitation } = this.#members
     const { accessKey } = (this.#presentsInvitation && invitation) || this.#untriedKeys[0] || self
     const { position, checkpointSeq } = this.#copy
 
-    return encodeReadFrame({ ...position, accessKey, rosterVersion, checkpointSeq })
+    return encodeReadFrame({ ...position, accessKey, aclVersion, checkpointSeq })
   }
 
-  #requestPage(rosterVersion?: number): void {
-    this.#effects.push({ kind: 'send', frame: this.readFrame(rosterVersion), expectsPage: true })
+  #requestPage(aclVersion?: number): void {
+    this.#effects.push({ kind: 'send', frame: this.readFrame(aclVersion), expectsPage: true })
   }
 
   #fallBehind(): void {
@@ -458,17 +458,17 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   /**
-   * Reads the roster, then our keys, and then the content. If a step needs more from the edge, it
+   * Reads the ACL, then our keys, and then the content. If a step needs more from the edge, it
    * requests another page, with which we start over.
    */
   *#readPage(payload: Uint8Array): Steps {
-    const { roster } = this.#members
+    const { acl } = this.#members
     const page = parsePage(payload)
     if (!page.isLast) {
       this.#fallBehind()
     }
 
-    const progress = yield* run('readRoster', page)
+    const progress = yield* run('readAcl', page)
     if (progress === 'conflict') {
       throw yield* this.#resolveConflict('unverified')
     }
@@ -476,17 +476,17 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return this.#requestPage()
     }
 
-    this.#edgeRosterVersion = page.rosterVersion
-    this.#schedule.setEpoch(roster.epoch)
+    this.#edgeAclVersion = page.aclVersion
+    this.#schedule.setEpoch(acl.epoch)
 
-    if (roster.isDeleted) {
+    if (acl.isDeleted) {
       return yield* this.#handleDeletion()
     }
 
     // An entry can travel without its envelopes. If the edge has some that we lack, we read again.
-    const hasSameEntries = page.rosterVersion === roster.version
-    if (hasSameEntries && page.envelopesCompleteUpTo > roster.envelopesCompleteUpTo) {
-      return this.#requestPage(roster.envelopesCompleteUpTo)
+    const hasSameEntries = page.aclVersion === acl.version
+    if (hasSameEntries && page.envelopesCompleteUpTo > acl.envelopesCompleteUpTo) {
+      return this.#requestPage(acl.envelopesCompleteUpTo)
     }
 
     if (!(yield* this.#obtainKeys())) {
@@ -505,7 +505,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   *#readContent(page: LogPage): Steps {
     // The removal of a member has voided edits that we had accepted, so we start over.
     const isVoided = ({ update, source }: LogRow) =>
-      update.length > 0 && this.#members.roster.isVoid(source)
+      update.length > 0 && this.#members.acl.isVoid(source)
     if (this.#copy.rows.some(isVoided)) {
       yield* run('forgetLog')
       throw new SyncFailure()
@@ -530,39 +530,39 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
-  /** Gives the edge what it lacks of our roster. After that, we may write. */
+  /** Gives the edge what it lacks of our ACL. After that, we may write. */
   *#finishReading(page: LogPage): Steps {
-    const { roster, group } = this.#members
+    const { acl, group } = this.#members
 
     if (group !== undefined) {
       this.#noteSchemasInRoomLog()
     }
 
     // The edge answers new entries with another page, which brings us back here.
-    if (page.rosterVersion < roster.version) {
-      return yield* this.#uploadRoster()
+    if (page.aclVersion < acl.version) {
+      return yield* this.#uploadAcl()
     }
 
-    const withoutEnvelopesAtEdge = roster.entries[page.envelopesCompleteUpTo]
-    if (withoutEnvelopesAtEdge && roster.envelopesCompleteUpTo > page.envelopesCompleteUpTo) {
-      yield* run('appendRosterEntry', withoutEnvelopesAtEdge)
+    const withoutEnvelopesAtEdge = acl.entries[page.envelopesCompleteUpTo]
+    if (withoutEnvelopesAtEdge && acl.envelopesCompleteUpTo > page.envelopesCompleteUpTo) {
+      yield* run('appendAclEntry', withoutEnvelopesAtEdge)
     }
 
     this.#phase = 'current'
-    this.#hasRosterConflict = false
+    this.#hasAclConflict = false
     this.#wantsTurn = true
   }
 
   /**
    * Uploads the entries that the edge lacks: of a new document, from peers, or after a data loss.
    */
-  *#uploadRoster(): Steps {
-    const missing = this.#members.roster.entries.slice(this.#edgeRosterVersion)
+  *#uploadAcl(): Steps {
+    const missing = this.#members.acl.entries.slice(this.#edgeAclVersion)
 
     for (const entries of splitIntoRuns(missing)) {
       const result = yield* run('appendRun', entries)
 
-      // Someone else has appended to the roster in the meantime.
+      // Someone else has appended to the ACL in the meantime.
       if (result === 'stale') {
         return
       }
@@ -575,7 +575,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   /**
-   * The edge's roster and ours cannot be made the same. If we have unconfirmed entries from peers,
+   * The edge's ACL and ours cannot be made the same. If we have unconfirmed entries from peers,
    * we drop them and try again. Only otherwise is `problem` reported.
    */
   *#resolveConflict(problem: DocumentProblem): Steps<SyncFailure> {
@@ -583,7 +583,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return new SyncFailure(problem)
     }
 
-    this.#hasRosterConflict = true
+    this.#hasAclConflict = true
     return new SyncFailure()
   }
 
@@ -601,16 +601,16 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   *#handleDenial({ number: edgeVersion, payload }: DocumentFrame): Steps {
-    const { roster, group, invitation } = this.#members
+    const { acl, group, invitation } = this.#members
     const denial = DENIALS[payload[0] ?? 0]
-    this.#edgeRosterVersion = edgeVersion
+    this.#edgeAclVersion = edgeVersion
     this.#fallBehind()
 
     if (group !== undefined) {
       yield* this.#recoverGroupKey(denial)
-    } else if (edgeVersion < roster.version) {
+    } else if (edgeVersion < acl.version) {
       // The edge cannot know our key yet, because the document is new or the edge has lost data.
-      yield* this.#uploadRoster()
+      yield* this.#uploadAcl()
     } else if (invitation !== undefined) {
       // We try our own key, then the invitation, and then our own key again. Another tab may use
       // the invitation at any time, which makes our own key valid.
@@ -634,7 +634,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
     if (members.lacksEnvelope) {
       const hint = 'They come back when a member who has them opens the document.'
-      throw unverifiedForNow("the edge sent the roster without this member's keys", hint)
+      throw unverifiedForNow("the edge sent the ACL without this member's keys", hint)
     }
 
     if (this.#presentsInvitation) {
@@ -659,19 +659,19 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 
   *#joinByInvitation(): Steps {
-    yield* this.#uploadRoster()
+    yield* this.#uploadAcl()
 
-    // There is no entry if the roster no longer offers the invitation.
+    // There is no entry if the ACL no longer offers the invitation.
     const entry = yield* run('buildChange', 'join')
-    const result = entry && (yield* run('appendRosterEntry', entry))
+    const result = entry && (yield* run('appendAclEntry', entry))
 
     if (result === 'quota') {
       throw new SyncFailure('quota')
     }
 
-    // After `stale`, we read the rest of the roster with the invitation, and join then.
+    // After `stale`, we read the rest of the ACL with the invitation, and join then.
     this.#presentsInvitation = result === 'stale'
-    if (!hasRosterGrown(result)) {
+    if (!hasAclGrown(result)) {
       yield* run('discardInvitation')
     }
   }
@@ -681,31 +681,31 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
    * the connection, which was opened with the former identity's key.
    */
   *#takeOverFromFormerIdentity(): Steps {
-    const { former, roster } = this.#members
-    const isStillMember = former.some(({ id }) => roster.find(id) !== undefined)
+    const { former, acl } = this.#members
+    const isStillMember = former.some(({ id }) => acl.find(id) !== undefined)
     const entry = isStillMember ? yield* run('buildChange', 'takeOver') : undefined
     if (entry === undefined) {
       return
     }
 
-    yield* this.#uploadRoster()
-    const result = yield* run('appendRosterEntry', entry)
+    yield* this.#uploadAcl()
+    const result = yield* run('appendAclEntry', entry)
 
     throw new SyncFailure(result === 'not-allowed' ? 'refused' : toWriteProblem(result))
   }
 
   /** Our group's key is denied or outdated, so we ask the application's server for the next one. */
   *#recoverGroupKey(denial: Denial | undefined): Steps {
-    const { roster, role } = this.#members
+    const { acl, role } = this.#members
 
     // The socket stays open, but without a valid key we are as good as disconnected.
     this.#loseEdge()
 
     // If the edge is out of date rather than our key, a writer can repair that. But `wrong-role`
-    // means that our token has another role than our key, which no roster can fix.
-    const isEdgeBehind = this.#edgeRosterVersion < roster.version
+    // means that our token has another role than our key, which no ACL can fix.
+    const isEdgeBehind = this.#edgeAclVersion < acl.version
     if (isEdgeBehind && role === 'write' && denial !== 'wrong-role') {
-      return yield* this.#uploadRoster()
+      return yield* this.#uploadAcl()
     }
 
     const earlierRequests = this.#keyRequestCount++
@@ -739,9 +739,9 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
     const mayUndelete = this.#options.wantsUndelete && role === 'admin'
     const entry = mayUndelete ? yield* run('buildChange', 'undelete') : undefined
-    const result = entry && (yield* run('appendRosterEntry', entry))
+    const result = entry && (yield* run('appendAclEntry', entry))
 
-    if (hasRosterGrown(result)) {
+    if (hasAclGrown(result)) {
       return this.#requestPage()
     }
 
@@ -752,20 +752,20 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   // ---- writing ----------------------------------------------------------------------------------
 
-  /** Appends the changes of the roster, then the edits that are due, and serves `sync()`. */
+  /** Appends the changes of the ACL, then the edits that are due, and serves `sync()`. */
   *#takeTurn(): Steps {
     // Reading the last page brings us back here.
     if (this.#phase !== 'current') {
       return
     }
 
-    // The edge would refuse edits that refer to a version of the roster that it does not have.
-    if (this.#edgeRosterVersion < this.#members.roster.version) {
-      return yield* this.#uploadRoster()
+    // The edge would refuse edits that refer to a version of the ACL that it does not have.
+    if (this.#edgeAclVersion < this.#members.acl.version) {
+      return yield* this.#uploadAcl()
     }
 
-    // A change of the roster causes a page, which we have to read first.
-    if (yield* this.#changeRoster()) {
+    // A change of the ACL causes a page, which we have to read first.
+    if (yield* this.#changeAcl()) {
       return
     }
 
@@ -794,25 +794,25 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     }
   }
 
-  #settle(call: SyncCall | RosterCall, error?: Error): void {
+  #settle(call: SyncCall | AclCall, error?: Error): void {
     this.#handle({ kind: 'cancel', call })
     this.#effects.push({ kind: 'settle', call, ...(error && { error }) })
   }
 
   /**
-   * Appends the next roster entry that is due, and returns true if the roster has grown. Using an
+   * Appends the next ACL entry that is due, and returns true if the ACL has grown. Using an
    * invitation and rotating the keys are automatic, and come before the application's calls.
    */
-  *#changeRoster(): Steps<boolean> {
+  *#changeAcl(): Steps<boolean> {
     const members = this.#members
-    const { roster, invitation } = members
+    const { acl, invitation } = members
 
     // A member can use an invitation to get a higher role.
-    const isInvited = invitation !== undefined && roster.find(invitation.id) !== undefined
+    const isInvited = invitation !== undefined && acl.find(invitation.id) !== undefined
     const joinEntry = isInvited ? yield* run('buildChange', 'join') : undefined
     if (joinEntry !== undefined) {
       const result = yield* this.#appendChange(joinEntry)
-      if (hasRosterGrown(result)) {
+      if (hasAclGrown(result)) {
         return true
       }
 
@@ -822,10 +822,10 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       }
     }
 
-    const mustReplaceKeys = members.role === 'admin' && roster.needsNewKeys
+    const mustReplaceKeys = members.role === 'admin' && acl.needsNewKeys
     const rotation = mustReplaceKeys ? yield* run('buildChange', 'rotateIfDue') : undefined
     this.#rotationResult = rotation && (yield* this.#appendChange(rotation))
-    if (hasRosterGrown(this.#rotationResult)) {
+    if (hasAclGrown(this.#rotationResult)) {
       return true
     }
 
@@ -836,7 +836,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       return false
     }
 
-    for (const call of this.#rosterCalls) {
+    for (const call of this.#aclCalls) {
       if (yield* this.#advanceCall(call)) {
         return true
       }
@@ -845,8 +845,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     return false
   }
 
-  /** Appends a call's next entry. Returns true if the roster has grown, and the call goes on. */
-  *#advanceCall(call: RosterCall): Steps<boolean> {
+  /** Appends a call's next entry. Returns true if the ACL has grown, and the call goes on. */
+  *#advanceCall(call: AclCall): Steps<boolean> {
     const entry = yield* run('buildForCall', call)
     if (entry === undefined || entry instanceof Error) {
       this.#settle(call, entry)
@@ -859,16 +859,16 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
     if (result === 'ok' && entry.kind === 'leave') {
       yield* run('applyOwnEntry', entry)
       this.#settle(call)
-    } else if (!hasRosterGrown(result)) {
+    } else if (!hasAclGrown(result)) {
       this.#settle(call, refusedChangeError(result))
     }
 
-    return hasRosterGrown(result)
+    return hasAclGrown(result)
   }
 
   /** The edge accepts a removal only from a client that has read the whole log. */
   #appendChange(entry: LogEntry): Steps<Answer> {
-    return run('appendRosterEntry', entry, this.#copy.position.seq + 1)
+    return run('appendAclEntry', entry, this.#copy.position.seq + 1)
   }
 
   /** Appends one entry if it is due or urgent. Returns true if the edge has stored it. */
@@ -1005,8 +1005,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   /** Former members do not count, so removing a malicious writer makes the document writable. */
   get #highestMemberSchema(): number {
-    const { roster } = this.#members
-    return highestSchema(this.#copy.rows.filter(({ source }) => roster.isActive(source.signer)))
+    const { acl } = this.#members
+    return highestSchema(this.#copy.rows.filter(({ source }) => acl.isActive(source.signer)))
   }
 
   /**
@@ -1067,10 +1067,10 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
       syncError: this.#toError(syncProblem, before?.syncError),
       refusal,
       lossCount: this.#lossCount,
-      rosterVersion: this.#members.roster.version,
-      hasRosterConflict: this.#hasRosterConflict,
+      aclVersion: this.#members.acl.version,
+      hasAclConflict: this.#hasAclConflict,
       rotationResult: this.#rotationResult,
-      isChangingRoster: this.#rosterCalls.size > 0,
+      isChangingAcl: this.#aclCalls.size > 0,
       isCompacting: this.#compaction !== undefined,
     }
   }
@@ -1113,7 +1113,7 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
 
   /**
    * True from when the user is removed from a document, or refused by its room, until it syncs
-   * again, even in a later page load. The roster cannot tell us that: the edge sends a removed
+   * again, even in a later page load. The ACL cannot tell us that: the edge sends a removed
    * member no newer one, and that of a room's document has only keys that many users share.
    */
   get #isShutOut(): boolean {
@@ -1149,8 +1149,8 @@ export class SyncMachine implements Machine<SyncInput, SyncEffect> {
   }
 }
 
-/** After `ok` the roster has our entry, and after `stale` it or the log has somebody else's. */
-function hasRosterGrown(result: Answer): boolean {
+/** After `ok` the ACL has our entry, and after `stale` it or the log has somebody else's. */
+function hasAclGrown(result: Answer): boolean {
   return result === 'ok' || result === 'stale'
 }
 

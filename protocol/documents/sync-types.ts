@@ -7,7 +7,7 @@ import type { MemberKeys } from './crypto/member-keys.ts'
 import type { DocumentRole, LogEntry, LogPosition } from './entry.ts'
 import type { DocumentFrame, LogPage, RequestResult } from './frames.ts'
 import type { DocumentProblem, Refusal } from './problems.ts'
-import type { DocumentRoster } from './roster.ts'
+import type { DocumentAcl } from './roster.ts'
 
 // ---- what the machine reads ---------------------------------------------------------------------
 
@@ -25,9 +25,9 @@ export interface SyncOptions {
   readonly random: Random
 }
 
-/** This client's place in the roster. */
+/** This client's place in the ACL. */
 export interface MembersView {
-  readonly roster: DocumentRoster
+  readonly acl: DocumentAcl
   readonly role: DocumentRole | undefined
 
   /** The keys that may get us in: our own, an invitation's, and those of former identities. */
@@ -44,13 +44,13 @@ export interface MembersView {
   /** Set if we have the content keys of the current epoch. */
   readonly keys: object | undefined
 
-  /** True if the roster says where our envelope should be, but it has not arrived. */
+  /** True if the ACL says where our envelope should be, but it has not arrived. */
   readonly lacksEnvelope: boolean
 
   /** True if we are an admin whose former identity, which may be stolen, knows the current keys. */
   readonly mustRotate: boolean
 
-  /** False while the roster has entries that the edge has not confirmed. */
+  /** False while the ACL has entries that the edge has not confirmed. */
   readonly isConfirmed: boolean
 }
 
@@ -131,18 +131,18 @@ export interface SyncStatus {
   /** How many connections, or attempts to make one, have been lost. */
   readonly lossCount: number
 
-  readonly rosterVersion: number
+  readonly aclVersion: number
 
   /**
-   * True from when roster entries from peers turn out to conflict with the edge's, until we have
+   * True from when ACL entries from peers turn out to conflict with the edge's, until we have
    * read the whole log. Meanwhile we exchange nothing with peers, who could repeat the conflict.
    */
-  readonly hasRosterConflict: boolean
+  readonly hasAclConflict: boolean
 
   /** The edge's answer to our automatic rotation of the keys, if one is due. */
   readonly rotationResult: RequestResult | undefined
 
-  readonly isChangingRoster: boolean
+  readonly isChangingAcl: boolean
   readonly isCompacting: boolean
 }
 
@@ -154,13 +154,13 @@ export interface SyncCall {
   areEditsLogged(): boolean
 }
 
-/** A change of the roster that the application is waiting for. */
-export interface RosterCall {
-  /** Builds the next entry of the change, or resolves to undefined once the roster shows it. */
+/** A change of the ACL that the application is waiting for. */
+export interface AclCall {
+  /** Builds the next entry of the change, or resolves to undefined once the ACL shows it. */
   build(): Promise<LogEntry | undefined>
 }
 
-/** The changes of the roster that a client makes without being asked. */
+/** The changes of the ACL that a client makes without being asked. */
 export type AutomaticChange = 'join' | 'takeOver' | 'rotateIfDue' | 'undelete'
 
 /** Undefined if the edge has answered with a code that this version does not know. */
@@ -172,11 +172,11 @@ export type Answer = RequestResult | undefined
  */
 export interface SyncJobs {
   /**
-   * Verifies and stores a page's roster entries. `complete` confirms the roster up to the edge's.
+   * Verifies and stores a page's ACL entries. `complete` confirms the ACL up to the edge's.
    */
-  readRoster(page: LogPage): Promise<'complete' | 'incomplete' | 'conflict'>
+  readAcl(page: LogPage): Promise<'complete' | 'incomplete' | 'conflict'>
 
-  /** Drops the roster entries that the edge has not confirmed. Returns true if there were any. */
+  /** Drops the ACL entries that the edge has not confirmed. Returns true if there were any. */
   dropUnconfirmed(): boolean
 
   discardInvitation(): void
@@ -191,12 +191,12 @@ export interface SyncJobs {
   forgetLog(): void
 
   buildChange(change: AutomaticChange): Promise<LogEntry | undefined>
-  buildForCall(call: RosterCall): Promise<LogEntry | undefined | Error>
+  buildForCall(call: AclCall): Promise<LogEntry | undefined | Error>
 
-  /** Applies a roster entry of our own, which we will not be able to read back. */
+  /** Applies an ACL entry of our own, which we will not be able to read back. */
   applyOwnEntry(entry: LogEntry): Promise<unknown>
 
-  appendRosterEntry(entry: LogEntry, firstUnreadSeq?: number): Promise<Answer>
+  appendAclEntry(entry: LogEntry, firstUnreadSeq?: number): Promise<Answer>
   appendRun(run: readonly LogEntry[]): Promise<Answer>
 
   /** Returns the pending edits of our next entry as one update, if there are any. */
@@ -241,8 +241,8 @@ export type SyncInput =
   /** The user has gained access, so what the edge has refused may now be allowed. */
   | { readonly kind: 'accessGained' }
   | { readonly kind: 'sync'; readonly call: SyncCall }
-  | { readonly kind: 'changeRoster'; readonly call: RosterCall }
-  | { readonly kind: 'cancel'; readonly call: SyncCall | RosterCall }
+  | { readonly kind: 'changeAcl'; readonly call: AclCall }
+  | { readonly kind: 'cancel'; readonly call: SyncCall | AclCall }
 
   /** Runs work that must not reject, after all that is queued now, and even while disconnected. */
   | { readonly kind: 'runAlone'; readonly work: () => Promise<unknown> }
@@ -263,7 +263,7 @@ export type SyncEffect =
 
   /** Do the job, and answer with `jobDone` or `jobFailed`. */
   | { readonly kind: 'job'; readonly job: Job }
-  | { readonly kind: 'settle'; readonly call: SyncCall | RosterCall; readonly error?: Error }
+  | { readonly kind: 'settle'; readonly call: SyncCall | AclCall; readonly error?: Error }
 
   /** A job has failed because of a bug. */
   | { readonly kind: 'report'; readonly error: unknown }

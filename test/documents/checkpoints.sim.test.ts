@@ -113,7 +113,7 @@ describe('compaction', () => {
     expect(await mallory.appendCheckpoint(EMPTY_UPDATE)).toBe('stale')
 
     await team.advance(10 * SECOND)
-    expect(log.roster.epoch).toBe(1)
+    expect(log.acl.epoch).toBe(1)
   })
 
   it('lets a background sync go on with a download that outlasts its timeout', async () => {
@@ -279,12 +279,12 @@ describe('key envelopes', () => {
     const entries = stored.map(([, row]) => parseLogEntry((row as { bytes: Uint8Array }).bytes))
     expect(entries.flatMap(({ envelopes }) => envelopes)).toHaveLength(2)
 
-    // Apart from the roster, Bob's copy holds one letter.
-    const rosterBytes = entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
+    // Apart from the ACL, Bob's copy holds one letter.
+    const aclBytes = entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
     const rows = await scene.listStoredRows(await scene.openTab(bob.tab.device))
     const bytesOnDevice = [...rows.values()].reduce((sum, { length }) => sum + length, 0)
-    expect(bytesOnDevice).toBeGreaterThan(rosterBytes / 2)
-    expect(bytesOnDevice).toBeLessThan(rosterBytes + 2 * KEY_ENVELOPE_BYTES)
+    expect(bytesOnDevice).toBeGreaterThan(aclBytes / 2)
+    expect(bytesOnDevice).toBeLessThan(aclBytes + 2 * KEY_ENVELOPE_BYTES)
   })
 
   it('and covered signatures are not needed to refill an edge that has lost its data', async () => {
@@ -294,7 +294,7 @@ describe('key envelopes', () => {
     const served: Uint8Array[] = []
     scene.wire(phone).toClient = (bytes, pass) => {
       const frame = parseDocumentFrame(bytes)
-      served.push(...(frame?.kind === 'page' ? parsePage(frame.payload).roster : []))
+      served.push(...(frame?.kind === 'page' ? parsePage(frame.payload).acl : []))
       pass(bytes)
     }
 
@@ -328,13 +328,13 @@ describe('key envelopes', () => {
 
     log.dropNewestEnvelopes()
     scene.wire(bob).mend()
-    const { version } = log.roster
+    const { version } = log.acl
     await team.advance(5 * SECOND)
 
     // With the keys that he has, Bob would pass on a reader's as those of a writer.
     const invite = () => bob.run(({ members }) => members.invite('write'))
     expect(await errorCode(invite())).not.toBe('none')
-    expect(log.roster.version).toBe(version)
+    expect(log.acl.version).toBe(version)
 
     const admin = await scene.open('ada')
     await team.until(() => bob.document.state === 'online')

@@ -21,20 +21,20 @@ import {
   parseSender,
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { SHARE } from '../../protocol/documents/shares.ts'
 import { type Decoders, ofCodec, ofText, rejectingWith, unlessEmpty } from '../support/decoder.ts'
 
 const KINDS = ['create', 'invite', 'add', 'join', 'replace', 'leave', 'remove'] as const
 
 /**
- * Reads the input as roster entries whose signatures are valid, and returns the kinds of those that
- * the roster accepts. Each entry is a kind, a signer, the length of its body and the start of its
- * body. The rest of the body repeats the roster's version, so that the input can be short and each
+ * Reads the input as ACL entries whose signatures are valid, and returns the kinds of those that
+ * the ACL accepts. Each entry is a kind, a signer, the length of its body and the start of its
+ * body. The rest of the body repeats the ACL's version, so that the input can be short and each
  * new member still has different keys.
  */
-function rosterAfter(bytes: Uint8Array) {
-  const roster = new DocumentRoster()
+function aclAfter(bytes: Uint8Array) {
+  const acl = new DocumentAcl()
   const from = new Reader(bytes)
   while (from.remaining > 0) {
     const [kind = 'create', signer, body] = [
@@ -43,26 +43,26 @@ function rosterAfter(bytes: Uint8Array) {
       new Uint8Array(from.u16()),
     ]
 
-    const { version } = roster
+    const { version } = acl
     body.fill(version).set(from.bytes(from.u8()).subarray(0, body.length))
 
     const entry = {
       kind,
       signer,
       version,
-      previous: roster.hashAt(version),
+      previous: acl.hashAt(version),
       body,
       envelopes: [] as readonly Uint8Array[],
       hash: new Uint8Array(32).fill(version),
     } as LogEntry
 
-    const change = roster.planChange(entry)
+    const change = acl.planChange(entry)
     if (change !== undefined) {
-      roster.apply(entry, change)
+      acl.apply(entry, change)
     }
   }
 
-  return unlessEmpty(roster.entries.map(({ kind }) => kind))
+  return unlessEmpty(acl.entries.map(({ kind }) => kind))
 }
 
 export const decoders: Decoders = {
@@ -87,7 +87,7 @@ export const decoders: Decoders = {
     entryList: ofCodec(ENTRY_LIST),
     versionPage: ofCodec(VERSION_PAGE),
   },
-  'protocol/documents/roster.ts': { roster: rosterAfter },
+  'protocol/documents/roster.ts': { acl: aclAfter },
   'protocol/documents/shares.ts': { share: ofCodec(SHARE) },
   'client/documents/document-url.ts': {
     parseUrl: rejectingWith(

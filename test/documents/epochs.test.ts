@@ -8,8 +8,8 @@ import { EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import { passwordSeed } from '../../protocol/documents/crypto/password.ts'
 import { ZERO_HASH } from '../../protocol/documents/entry.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
+import type { AclSlot } from '../../protocol/documents/roster-slot.ts'
 import { oneRoundKey, oneRoundPlatform } from '../core/crypto/one-round.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
@@ -21,12 +21,12 @@ async function writerWith(keys: EpochKeys, epoch: number, sealingKey?: Uint8Arra
   const member = await memberKeys(suite, suite.random(32))
   const own = await memberRecord(suite, member)
   const record = { ...own, sealingKey: sealingKey ?? own.sealingKey, role: 'write' as const }
-  const roster = new DocumentRoster()
-  roster.setEnvelopes(0, [await keys.envelopeFor(record, ZERO_HASH)])
+  const acl = new DocumentAcl()
+  acl.setEnvelopes(0, [await keys.envelopeFor(record, ZERO_HASH)])
 
   const envelope = { epoch, entryIndex: 0, index: 0, hash: ZERO_HASH }
-  const slot: RosterSlot = { ...record, number: 1, since: 1, until: Infinity, envelope }
-  return { member, slot, roster }
+  const slot: AclSlot = { ...record, number: 1, since: 1, until: Infinity, envelope }
+  return { member, slot, acl }
 }
 
 it("salts a document's password with the network and the room", async () => {
@@ -38,9 +38,9 @@ it("salts a document's password with the network and the room", async () => {
 
 it('a new writer can read earlier epochs, but accepts no live edits in them', async () => {
   const [old, current] = [await newKeys(), await newKeys()]
-  const { member, slot, roster } = await writerWith(current, 1)
-  roster.epochs.push({ since: 1, previousKey: await current.seal('previous key', old.readKey) })
-  const epochs = await openEpochs(suite, roster, slot, member)
+  const { member, slot, acl } = await writerWith(current, 1)
+  acl.epochs.push({ since: 1, previousKey: await current.seal('previous key', old.readKey) })
+  const epochs = await openEpochs(suite, acl, slot, member)
   expect(epochs.map(({ readKey }) => readKey)).toEqual([old.readKey, current.readKey])
 
   // Anyone who has the old read key can make this frame, because its write key is empty.
@@ -53,10 +53,10 @@ it('a new writer can read earlier epochs, but accepts no live edits in them', as
 
 it("a member who was added directly needs its identity's published key", async () => {
   const [keys, published] = [await newKeys(), await suite.kem.keyPair(suite.random(32))]
-  const { member, slot, roster } = await writerWith(keys, 0, published.publicKey)
-  expect(await openEpochs(suite, roster, slot, member)).toEqual([])
+  const { member, slot, acl } = await writerWith(keys, 0, published.publicKey)
+  expect(await openEpochs(suite, acl, slot, member)).toEqual([])
   expect(
-    await openEpochs(suite, roster, slot, {
+    await openEpochs(suite, acl, slot, {
       ...member,
       loadPublishedKeyPair: async () => published,
     }),

@@ -118,7 +118,7 @@ it('does not report a demotion as done if the edge refuses the rotation that com
     appendedKind(frame) === 'remove' ? wire.inject(resultFrame('not-allowed')) : pass(frame)
 
   const code = await errorCode(scene.changeRole(eve, 'read'))
-  expect([code, log.roster.epoch]).toEqual(['not-allowed', 0])
+  expect([code, log.acl.epoch]).toEqual(['not-allowed', 0])
 })
 
 it.each([

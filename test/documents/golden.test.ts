@@ -1,4 +1,4 @@
-// Compares a document's roster, edits and live frames with golden bytes from a fixed random seed.
+// Compares a document's ACL, edits and live frames with golden bytes from a fixed random seed.
 // If a value here changes, the protocol has changed, and protocol/documents/README.md and
 // proofs/documents.pv must change with it.
 
@@ -36,9 +36,9 @@ const signature = await newcomer.key.sign(SEALING_KEY_CONTEXT, record.sealingKey
 const accessHash = members.suite.random(32)
 await members.publish(await ada.add({ ...record, accessHash }, 'read', { proof: signature }))
 
-it('matches the golden bytes of the roster', () => {
+it('matches the golden bytes of the ACL', () => {
   expect(
-    ada.roster.entries.map((entry) => `${entry.kind} ${digest(encodeLogEntry(entry))}`),
+    ada.acl.entries.map((entry) => `${entry.kind} ${digest(encodeLogEntry(entry))}`),
   ).toMatchInlineSnapshot(`
     [
       "create 6651 f0272e18b6ff36e002b70dad3b205fd6d129330d8dce6e39f07dd68153c843d3 0cede0dd09902d386c57dd0550906dfd..320c1c1a5bb04511",

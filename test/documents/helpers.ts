@@ -42,7 +42,7 @@ export async function rawSocket(
   const read = encodeReadFrame({
     ...LOG_START,
     accessKey: self.accessKey,
-    rosterVersion: 0,
+    aclVersion: 0,
     checkpointSeq: 0,
   })
   const socket = new WebSocket(`${url.replace('http', 'ws')}/v1/documents/${path}`, [

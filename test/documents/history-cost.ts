@@ -172,7 +172,7 @@ function longestTail(checkpointBytes: number): number {
 }
 
 /** In an empty document with twenty members, new people take the places of old ones. */
-export const roster: LongRun = {
+export const acl: LongRun = {
   size: 100,
   async run(replacements) {
     const addedBytes = await downloadAfter(replacements, 'add')

@@ -1,5 +1,5 @@
 // A member with a modified client. Its tab runs only the core, which gets it passes, tokens and
-// links. It speaks the format of protocol/documents/README.md by itself, and reads the roster from
+// links. It speaks the format of protocol/documents/README.md by itself, and reads the ACL from
 // the edge's rows, as if the edge were on its side.
 
 import type { FeatureHost, FeatureSocket } from '../../client/core/index.ts'
@@ -83,7 +83,7 @@ export class HostileClient extends Member {
     const firstRead = {
       ...LOG_START,
       accessKey: self.accessKey,
-      rosterVersion: 0,
+      aclVersion: 0,
       checkpointSeq: 0,
     }
     this.#socket = this.#host.edge.createSocket({
@@ -109,7 +109,7 @@ export class HostileClient extends Member {
 
   // ---- the edge ---------------------------------------------------------------------------------
 
-  /** Adopts the edge's roster, and tells the edge that this client has read the whole log. */
+  /** Adopts the edge's ACL, and tells the edge that this client has read the whole log. */
   async catchUp(): Promise<void> {
     const { log } = this.#scene
     if (!this.#socket.isAccepted) {
@@ -117,10 +117,10 @@ export class HostileClient extends Member {
       await this.#waitFor(() => this.#socket.isAccepted)
     }
 
-    await this.follow(log.roster)
+    await this.follow(log.acl)
 
     const { seq, digest } = log.head
-    const known = { rosterVersion: this.roster.version, checkpointSeq: log.checkpoint.seq }
+    const known = { aclVersion: this.acl.version, checkpointSeq: log.checkpoint.seq }
     this.send(encodeReadFrame({ ...known, seq, digest, accessKey: this.self.accessKey }))
     await this.request(documentFrame('barrier'))
   }
@@ -138,7 +138,7 @@ export class HostileClient extends Member {
     return this.#results[0]
   }
 
-  /** Appends an entry, and catches up if that has changed the roster. */
+  /** Appends an entry, and catches up if that has changed the ACL. */
   async append(entry: LogEntry, firstUnreadSeq = 0): Promise<Outcome> {
     const result = await this.request(appendFrame(entry, firstUnreadSeq))
     if (result === 'ok' && entry.kind !== 'edit') {
@@ -223,9 +223,9 @@ export class HostileClient extends Member {
     return this.tell(victim, { kind, epoch: this.epochs.length - 1, roster: [], sealed })
   }
 
-  tellRosterEntry(victim: Victim, entry: LogEntry): Promise<void> {
-    const roster = [encodeLogEntry(entry)]
-    return this.tell(victim, { kind: 'update', epoch: 0, roster, sealed: NO_BYTES })
+  tellAclEntry(victim: Victim, entry: LogEntry): Promise<void> {
+    const entries = [encodeLogEntry(entry)]
+    return this.tell(victim, { kind: 'update', epoch: 0, roster: entries, sealed: NO_BYTES })
   }
 }
 

@@ -28,7 +28,7 @@ async function setUp(role: Role, options?: TabOptions) {
   return { scene, team, log, ada, eve, cutOff }
 }
 
-/** Two valid entries for the same version of the roster. */
+/** Two valid entries for the same version of the ACL. */
 const signTwoLeaves = async (member: HostileClient) => ({
   forPeers: await member.sign('leave'),
   forEdge: await member.sign('leave', NO_BYTES, { schema: 1 }),
@@ -40,7 +40,7 @@ it.each(['stays open', 'is opened again'])(
     const { scene, team, ada, eve, cutOff } = await setUp('read')
     const { forPeers, forEdge } = await signTwoLeaves(eve)
     await cutOff(ada)
-    await eve.tellRosterEntry(ada, forPeers)
+    await eve.tellAclEntry(ada, forPeers)
     await team.until(() => countMembers(ada) === 1)
     expect(await eve.append(forEdge)).toBe('ok')
 
@@ -59,32 +59,32 @@ it.each(['stays open', 'is opened again'])(
   },
 )
 
-it('a member that keeps resending a conflicting roster entry cannot stop others from saving edits or rotating the keys', async () => {
+it('a member that keeps resending a conflicting ACL entry cannot stop others from saving edits or rotating the keys', async () => {
   const { scene, team, log, ada, eve, cutOff } = await setUp('read')
   const { forPeers, forEdge } = await signTwoLeaves(eve)
   await cutOff(ada)
   await eve.append(forEdge)
-  await eve.tellRosterEntry(ada, forPeers)
+  await eve.tellAclEntry(ada, forPeers)
   await team.until(() => countMembers(ada) === 1)
 
   scene.wire(ada).mend()
   await insert(ada, 'a')
 
   for (const endMs = team.world.nowMs + 30 * SECOND; team.world.nowMs < endMs; ) {
-    await eve.tellRosterEntry(ada, forPeers)
+    await eve.tellAclEntry(ada, forPeers)
     await team.advance(100)
   }
 
-  expect([ada.document.saved, log.roster.epoch]).toEqual(['edge', 1])
+  expect([ada.document.saved, log.acl.epoch]).toEqual(['edge', 1])
 })
 
-it("a connected member can still save edits after a peer sends it a roster entry that the edge doesn't have", async () => {
+it("a connected member can still save edits after a peer sends it an ACL entry that the edge doesn't have", async () => {
   const { team, log, ada, eve } = await setUp('read')
-  await eve.tellRosterEntry(ada, await eve.sign('leave'))
+  await eve.tellAclEntry(ada, await eve.sign('leave'))
   await team.until(() => countMembers(ada) === 1)
 
   await type(ada, 'a')
-  expect([log.head.seq, log.roster.members.length]).toEqual([1, 1])
+  expect([log.head.seq, log.acl.members.length]).toEqual([1, 1])
 })
 
 it('a member never discards an entry that the edge has confirmed, so a used invitation cannot be reused', async () => {
@@ -115,18 +115,18 @@ it.each([
   await sync(ada)
   await eve.catchUp()
 
-  const { version } = log.roster
+  const { version } = log.acl
   const entry = await (each.change === 'invite'
     ? eve.invite(await eve.newKeys(), 'write', team.world.nowMs)
     : eve.remove([eve.slotOf(bob.self)]))
 
   await cutOff(ada)
-  await eve.tellRosterEntry(ada, entry)
+  await eve.tellAclEntry(ada, entry)
   await team.advance(SECOND)
   scene.wire(ada).mend()
   await sync(ada)
 
-  expect(log.roster.version).toBe(each.maySend ? version + 1 : version)
+  expect(log.acl.version).toBe(each.maySend ? version + 1 : version)
 })
 
 it.each([
@@ -141,7 +141,7 @@ it.each([
   const victim = await scene.open('ada')
   const attacker = await HostileClient.open(scene, await scene.openTab('eve'))
   await attacker.linkTo(victim)
-  await attacker.tellRosterEntry(victim, await attacker.takePlace('join', invitation))
+  await attacker.tellAclEntry(victim, await attacker.takePlace('join', invitation))
   await team.advance(5 * SECOND)
 
   expect(victim.document.members.list().map(({ role }) => role)).toEqual(['admin', each.role])
@@ -150,13 +150,13 @@ it.each([
 it('a deletion that comes from a peer instead of the edge is ignored', async () => {
   const { scene, team, log, ada, eve, cutOff } = await setUp('admin')
   await cutOff(ada)
-  await eve.tellRosterEntry(ada, await eve.sign('delete'))
+  await eve.tellAclEntry(ada, await eve.sign('delete'))
   await eve.tellSealed(ada, 'update', await eve.keys.seal('peer', FORBIDDEN_UPDATE))
   await team.until(() => hasForbiddenEdit(ada.document.doc))
 
   scene.wire(ada).mend()
   await sync(ada)
-  expect(log.roster.isDeleted).toBe(false)
+  expect(log.acl.isDeleted).toBe(false)
 })
 
 it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {
@@ -168,11 +168,11 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   scene.wire(ada).toClient = (frame, pass) =>
     frameKind(frame) === 'page' ? team.world.after(5 * SECOND, () => pass(frame)) : pass(frame)
   expect(await eve.append(replace)).toBe('ok')
-  await eve.tellRosterEntry(ada, leave)
+  await eve.tellAclEntry(ada, leave)
   await team.until(() => countMembers(ada) === 1)
 
   await ada.run(({ members }) => members.remove(eve.tab.waypost.id, { timeoutMs: 2 * MINUTE }))
-  expect(log.roster.members).toHaveLength(1)
+  expect(log.acl.members).toHaveLength(1)
 })
 
 it("counts a peer's malformed messages as dropped, and goes on syncing with it", async () => {

@@ -5,7 +5,7 @@ import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { AclSlot } from '../../protocol/documents/roster-slot.ts'
 import { Members } from './members.ts'
 
 const members = new Members('document keys')
@@ -15,12 +15,12 @@ const bob = await members.admit(ada, 'read')
 const [adasKeys, bobsKeys] = [ada.keys, bob.keys]
 const update = utf8('a keystroke')
 
-it('opens an envelope only for the member, the role and the place in the roster that it was made for', async () => {
-  const slot = bob.slot as Required<RosterSlot>
-  const opens = async (changes: Partial<RosterSlot>) =>
-    (await openEpochs(suite, bob.roster, { ...slot, ...changes }, bob.self)).length > 0
+it('opens an envelope only for the member, the role and the place in the ACL that it was made for', async () => {
+  const slot = bob.slot as Required<AclSlot>
+  const opens = async (changes: Partial<AclSlot>) =>
+    (await openEpochs(suite, bob.acl, { ...slot, ...changes }, bob.self)).length > 0
   const elsewhere = { ...slot.envelope, entryIndex: 1 }
-  bob.roster.setEnvelopes(1, [bob.roster.envelopeAt(slot.envelope) as Uint8Array])
+  bob.acl.setEnvelopes(1, [bob.acl.envelopeAt(slot.envelope) as Uint8Array])
   const results = [
     {},
     { role: 'write' as const },

@@ -10,7 +10,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import { encodeLogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { accessOf, body, rawSocket, saved, shows, synced } from './helpers.ts'
@@ -30,7 +30,7 @@ async function visit(id: Uint8Array) {
     { messages: [documentFrame('left')] },
   )
 
-  return { reason: await closed, rosterVersion: frames('denied')[0]?.number }
+  return { reason: await closed, aclVersion: frames('denied')[0]?.number }
 }
 
 it('an open edge deletes an idle document, and a member uploads it again', async () => {
@@ -41,7 +41,7 @@ it('an open edge deletes an idle document, and a member uploads it again', async
   await saved(ada)
   await ada.close()
   const id = parseUrl(link)?.id as Uint8Array
-  await expect.poll(async () => (await visit(id)).rosterVersion, { interval: 500 }).toBe(0)
+  await expect.poll(async () => (await visit(id)).aclVersion, { interval: 500 }).toBe(0)
   await synced(await openPrivateDocument(waypost, 'idle').ready)
   await shows(await openPrivateDocument(await openClient(edge.url), link).ready, 'kept')
 })
@@ -60,12 +60,12 @@ it('the log server verifies entries against the document id even if the id is pe
   const signatures = new EntrySignatures(
     getFeatureHost(waypost, 'documents').suite,
     NO_BYTES,
-    new DocumentRoster(),
+    new DocumentAcl(),
   )
 
   const entry = await signatures.sign(access.self.key, {
     ...fields,
-    previous: (await firstPage()).rosterHash,
+    previous: (await firstPage()).aclHash,
   })
   socket.send(documentFrame('append', 0, encodeLogEntry(entry)))
   await expect

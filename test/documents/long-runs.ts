@@ -1,7 +1,7 @@
 // The long runs for shared documents. docs/measurements.md has their results.
 
 import type { LongRuns } from '../support/long-run.ts'
-import { opening, roster, trace } from './history-cost.ts'
+import { opening, acl, trace } from './history-cost.ts'
 import { kills } from './kills.ts'
 import { schedules } from './schedules.ts'
 import { typists } from './typists.ts'
@@ -9,7 +9,7 @@ import { typists } from './typists.ts'
 export const runs: LongRuns = {
   kills,
   opening,
-  roster,
+  acl,
   schedules,
   typists,
   trace,

@@ -21,8 +21,8 @@ import {
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
+import type { AclSlot } from '../../protocol/documents/roster-slot.ts'
 import { fixedSuite } from '../core/crypto/golden.ts'
 
 interface SignOptions {
@@ -39,7 +39,7 @@ export class Member {
   readonly suite: Suite
   readonly documentId: Uint8Array
   readonly self: MemberKeys
-  roster = new DocumentRoster()
+  acl = new DocumentAcl()
   /** The keys that this member can decrypt, by epoch. */
   epochs: EpochKeys[] = []
 
@@ -50,11 +50,11 @@ export class Member {
   }
 
   get signatures(): EntrySignatures {
-    return new EntrySignatures(this.suite, this.documentId, this.roster)
+    return new EntrySignatures(this.suite, this.documentId, this.acl)
   }
 
   /** The member's latest slot, even if it has ended. */
-  get slot(): RosterSlot {
+  get slot(): AclSlot {
     return this.slotOf(this.self)
   }
 
@@ -68,20 +68,20 @@ export class Member {
     return keys
   }
 
-  slotOf({ id }: { readonly id: Uint8Array }): RosterSlot {
-    const slot = this.roster.slots.findLast((each) => equalBytes(each.id, id))
+  slotOf({ id }: { readonly id: Uint8Array }): AclSlot {
+    const slot = this.acl.slots.findLast((each) => equalBytes(each.id, id))
     if (slot === undefined) {
-      throw new Error('this key has never been in the roster')
+      throw new Error('this key has never been in the ACL')
     }
 
     return slot
   }
 
-  /** Adopts a roster. A member that it does not give any keys keeps its earlier ones. */
-  async follow(roster: DocumentRoster): Promise<void> {
-    this.roster = roster
-    if (roster.find(this.self.id) !== undefined) {
-      this.epochs = await openEpochs(this.suite, roster, this.slot, this.self)
+  /** Adopts an ACL. A member that it does not give any keys keeps its earlier ones. */
+  async follow(acl: DocumentAcl): Promise<void> {
+    this.acl = acl
+    if (acl.find(this.self.id) !== undefined) {
+      this.epochs = await openEpochs(this.suite, acl, this.slot, this.self)
     }
   }
 
@@ -94,7 +94,7 @@ export class Member {
     const fields = {
       kind,
       schema,
-      version: this.roster.version,
+      version: this.acl.version,
       signer: kind === 'create' ? 0 : this.slotOf(signer).number,
       previous: kind === 'edit' ? ZERO_HASH : this.#lastHash,
       body,
@@ -138,7 +138,7 @@ export class Member {
     heir = this.self,
   ): Promise<LogEntry> {
     const slot = this.slotOf(signer)
-    const epochs = await openEpochs(this.suite, this.roster, slot, signer)
+    const epochs = await openEpochs(this.suite, this.acl, slot, signer)
     const record = await memberRecord(this.suite, heir)
     const { envelopes } = await this.#sealKeysFor(record, slot.role, epochs.at(-1))
     const body = await this.signatures.joinBody(heir.key, kind, slot.number, record, envelopes[0])
@@ -147,9 +147,9 @@ export class Member {
   }
 
   /** Ends these slots, and rotates the keys. The edits with the `retained` hashes stay valid. */
-  async remove(ending: RosterSlot[], retained: Uint8Array[] = []): Promise<LogEntry> {
+  async remove(ending: AclSlot[], retained: Uint8Array[] = []): Promise<LogEntry> {
     const numbers = ending.map(({ number }) => number)
-    const staying = this.roster.active.filter(({ number }) => !numbers.includes(number))
+    const staying = this.acl.active.filter(({ number }) => !numbers.includes(number))
 
     const secret = this.suite.random(2 * SIZES.aeadKey)
     const newKeys = await EpochKeys.from(this.suite, secret, { isWriter: true })
@@ -170,7 +170,7 @@ export class Member {
   }
 
   get #lastHash(): Uint8Array {
-    return this.roster.hashAt(this.roster.version)
+    return this.acl.hashAt(this.acl.version)
   }
 
   async #sealKeysFor(record: MemberRecord, role: DocumentRole, keys = this.keys) {
@@ -182,7 +182,7 @@ export class Member {
 /** The members of one document, with the real algorithms, fixed randomness and no edge. */
 export class Members {
   readonly suite: Suite
-  readonly #roster = new DocumentRoster()
+  readonly #acl = new DocumentAcl()
   readonly #all: Member[] = []
   #id: Uint8Array = NO_BYTES
 
@@ -203,7 +203,7 @@ export class Members {
   /** Opens the document, by default as a new identity. */
   async open(self?: MemberKeys): Promise<Member> {
     const member = new Member(this.suite, this.#id, self ?? (await this.#newKeys()))
-    await member.follow(this.#roster)
+    await member.follow(this.#acl)
     this.#all.push(member)
 
     return member
@@ -220,15 +220,15 @@ export class Members {
   }
 
   async publish(entry: LogEntry): Promise<void> {
-    const change = await new EntrySignatures(this.suite, this.#id, this.#roster).verifyChange(entry)
+    const change = await new EntrySignatures(this.suite, this.#id, this.#acl).verifyChange(entry)
     if (change === undefined) {
       throw new Error('the entry was refused')
     }
 
-    this.#roster.apply(entry, change)
+    this.#acl.apply(entry, change)
 
     for (const member of this.#all) {
-      await member.follow(this.#roster)
+      await member.follow(this.#acl)
     }
   }
 

@@ -57,14 +57,14 @@ it('the independent reader can read the checkpoint of the document of a room wit
   await append(bob, ' two')
   await expect
     .poll(() => runReader('plän', 'ﬁve'))
-    .toMatchObject({ roster: 1, hasCheckpoint: true, body: 'one two' })
+    .toMatchObject({ acl: 1, hasCheckpoint: true, body: 'one two' })
 })
 
 it('the independent reader can read the document of a room with an unguessable password', async () => {
   const password = `#${crypto.randomUUID()}`
   const ada = await openDocument((await openClient(edge.url)).room('plan', { password })).ready
   await append(ada, 'one')
-  await expect.poll(() => runReader('plan', password)).toMatchObject({ roster: 1, body: 'one' })
+  await expect.poll(() => runReader('plan', password)).toMatchObject({ acl: 1, body: 'one' })
 })
 
 it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', async () => {
@@ -84,7 +84,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   using _ = vi.spyOn(SyncMachine.prototype, 'wantsCheckpoint', 'get').mockReturnValue(false)
   await append(ada, '.'.repeat(200_000))
   expect(await runReader(link)).toEqual({
-    roster: 7,
+    acl: 7,
     hasCheckpoint: false,
     edits: 3,
     body: text(ada),
@@ -95,7 +95,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
     verifiedUpdates({ ...stored, ...changes }, readKey)
   const forged = (entries: Entry[], index: number) =>
     entries.with(index, { ...(entries[index] as Entry), hash: Buffer.alloc(32, 1) })
-  const { roster, log, blobs } = stored
+  const { acl, log, blobs } = stored
   expect(reading({})()).toHaveLength(3)
   expect(log[1]?.signature, 'the next signature covers this entry').toHaveLength(0)
 
@@ -105,8 +105,8 @@ it('the independent reader joins by invitation, reads across a key rotation, and
 
   expect(reading({ log: log.toReversed() })).toThrow(/out of order|wrong signature/)
   expect(reading({ log: [...log, log[0] as Entry] })).toThrow('out of order')
-  expect(reading({ roster: forged(roster, 2) })).toThrow('wrong signature')
-  expect(reading({ roster: roster.toSpliced(4, 1) })).toThrow('out of order')
+  expect(reading({ acl: forged(acl, 2) })).toThrow('wrong signature')
+  expect(reading({ acl: acl.toSpliced(4, 1) })).toThrow('out of order')
   expect(reading({ id: Buffer.alloc(32) })).toThrow('another document')
   expect(
     reading({ blobs: new Map([...blobs].map(([hash, blob]) => [hash, blob.subarray(1)])) }),
@@ -128,7 +128,7 @@ it('the independent reader follows a writer who has replaced its key', async () 
   body(moved).insert(3, ', new')
   await expect.poll(() => moved.local.saved).toBe('edge')
   expect(await runReader(await ada.members.invite('read'))).toMatchObject({
-    roster: 7,
+    acl: 7,
     body: 'old, new',
   })
 })

@@ -1,4 +1,4 @@
-// Tests the roster entry by which a member replaces its key, and attempts to abuse it.
+// Tests the ACL entry by which a member replaces its key, and attempts to abuse it.
 
 import { expect, it } from 'vitest'
 import type { Role } from '../../client/documents/index.ts'
@@ -70,16 +70,16 @@ it.each(['read', 'write', 'admin'] as const)(
     await team.advance(10 * SECOND)
     await type(ada, 'b')
     await next.expectText('ab')
-    expect([log.roster.epoch, log.roster.members.map((slot) => slot.role)]).toEqual([
+    expect([log.acl.epoch, log.acl.members.map((slot) => slot.role)]).toEqual([
       1,
       ['admin', role],
     ])
 
     // Even with help from the edge, the old key opens no new keys, and a thief comes too late.
     const thief = await HostileClient.open(scene, await scene.openTab('thief'), oldKeys)
-    expect(await openEpochs(scene.suite, thief.roster, thief.slot, oldKeys)).toEqual([])
+    expect(await openEpochs(scene.suite, thief.acl, thief.slot, oldKeys)).toEqual([])
 
-    const replaced = thief.roster.entries.find(({ kind }) => kind === 'replace')
+    const replaced = thief.acl.entries.find(({ kind }) => kind === 'replace')
     expect(await thief.append(await thief.sign('replace', replaced?.body))).toBe('not-allowed')
     expect((await scene.admit('cy', 'read')).text).toBe('ab')
   },
@@ -105,7 +105,7 @@ it.each(['refuses', 'ignores'])(
     const next = await open(await replaceIdentity())
     await insert(next, 'a')
     await team.advance(10 * SECOND)
-    expect([log.roster.epoch, log.head.seq, ada.text]).toEqual([0, 0, ''])
+    expect([log.acl.epoch, log.head.seq, ada.text]).toEqual([0, 0, ''])
 
     if (how === 'refuses') {
       expect(next.document.error?.code).toBe('read-only')
@@ -127,7 +127,7 @@ it.each(['refuses', 'ignores'])(
 
     team.edge.restart(0)
     await team.until(() => ada.text === 'ab')
-    expect(log.roster.epoch).toBe(1)
+    expect(log.acl.epoch).toBe(1)
   },
 )
 
@@ -150,7 +150,7 @@ it('an admin whose old and new keys are both members sends no edit while the edg
   wire.toEdge = undefined
   team.edge.restart(0)
   await team.until(() => ada.text === 'a')
-  expect([scene.log.roster.epoch, scene.log.roster.members.length]).toEqual([1, 2])
+  expect([scene.log.acl.epoch, scene.log.acl.members.length]).toEqual([1, 2])
 })
 
 it.each([
@@ -164,7 +164,7 @@ it.each([
     const { id } = await inviteIdentity(tab, role)
 
     await sync(await open(tab))
-    expect(log.roster.members.slice(1)).toMatchObject([{ id, role: 'write' }])
+    expect(log.acl.members.slice(1)).toMatchObject([{ id, role: 'write' }])
   },
 )
 
@@ -187,13 +187,13 @@ it('a reader who replaces its key learns no write key, and can remove nobody', a
   const next = await open(await replaceIdentity())
   await sync(next)
   const reader = await HostileClient.open(scene, next.tab)
-  expect([log.roster.epoch, log.roster.needsNewKeys, next.document.role]).toEqual([0, true, 'read'])
+  expect([log.acl.epoch, log.acl.needsNewKeys, next.document.role]).toEqual([0, true, 'read'])
   expect(await reader.append(await reader.remove([]))).toBe('not-allowed')
 
   await scene.open('ada')
   await team.advance(SECOND)
   await reader.catchUp()
-  expect([log.roster.epoch, log.roster.needsNewKeys]).toEqual([1, false])
+  expect([log.acl.epoch, log.acl.needsNewKeys]).toEqual([1, false])
 
   const admin = await scene.memberWith(adasKeys)
   const update = Uint8Array.of(1)
@@ -220,7 +220,7 @@ it('a replacement needs the consent of the new key, and cannot take the place of
   expect(await bob.append(await bob.takePlace('replace', bob.self, other))).toBe('ok')
 })
 
-it('a reader can neither fill the roster nor evade its removal by replacing its key', async () => {
+it('a reader can neither fill the ACL nor evade its removal by replacing its key', async () => {
   const { scene, log, ada } = await startScene()
   const bob = await HostileClient.admit(scene, 'bob', 'read')
 
@@ -236,7 +236,7 @@ it('a reader can neither fill the roster nor evade its removal by replacing its 
   expect(results).toEqual([...Array(REPLACEMENTS_MAX).fill('ok'), 'not-allowed'])
 
   await scene.remove(bob)
-  expect(log.roster.members).toHaveLength(1)
+  expect(log.acl.members).toHaveLength(1)
 })
 
 it('nobody can take over a password-protected document', async () => {

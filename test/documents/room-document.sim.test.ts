@@ -61,7 +61,7 @@ async function startRoom(options?: SceneOptions) {
   }
 
   async function addGroups() {
-    generation = toBase64url(admin.roster.hashAt(admin.roster.version))
+    generation = toBase64url(admin.acl.hashAt(admin.acl.version))
 
     for (const role of GROUP_ROLES) {
       const seed = suite.random(32)
@@ -78,7 +78,7 @@ async function startRoom(options?: SceneOptions) {
     for (let result: unknown = 'stale'; result === 'stale'; ) {
       await admin.catchUp()
 
-      const groups = admin.roster.active.filter(({ isGroup }) => isGroup)
+      const groups = admin.acl.active.filter(({ isGroup }) => isGroup)
       const retained = log.tail.map(({ hash }) => hash)
       result = await admin.append(await admin.remove(groups, retained), log.head.seq + 1)
     }
@@ -285,7 +285,7 @@ it('changes the role when the token does, without a rotation', async () => {
     await team.until(() => document.role === role && document.state === 'online', 2 * HOUR)
   }
 
-  expect(log.roster.epoch).toBe(0)
+  expect(log.acl.epoch).toBe(0)
 })
 
 it('keeps outdated pages from writing after a rotation, until they reload', async () => {
@@ -346,12 +346,12 @@ it('recovers when the edge goes back to before a rotation', async () => {
   log.restore(backup)
   await team.advance(30 * SECOND)
 
-  expect([log.roster.epoch, bob.document.saved, bob.document.state]).toEqual([1, 'edge', 'online'])
+  expect([log.acl.epoch, bob.document.saved, bob.document.state]).toEqual([1, 'edge', 'online'])
   await bob.tab.close()
   expect(read(await enter('carol', 'read'))).toEqual(['after the backup'])
 })
 
-it('sends a new device less than 500 kB of roster after a year of weekly rotations', async () => {
+it('sends a new device less than 500 kB of ACL after a year of weekly rotations', async () => {
   const { scene, rotate, enter } = await startRoom()
   const bob = await enter('bob', 'write')
 
@@ -361,17 +361,17 @@ it('sends a new device less than 500 kB of roster after a year of weekly rotatio
     await rotate(SECOND)
   }
 
-  let rosterBytes = 0
+  let aclBytes = 0
   scene.wire(scene.team.device('erin')).toClient = (bytes, pass) => {
     const frame = parseDocumentFrame(bytes)
-    for (const entry of frame?.kind === 'page' ? parsePage(frame.payload).roster : []) {
-      rosterBytes += entry.length
+    for (const entry of frame?.kind === 'page' ? parsePage(frame.payload).acl : []) {
+      aclBytes += entry.length
     }
 
     pass(bytes)
   }
 
   expect(read(await enter('erin', 'read'))).toHaveLength(52)
-  expect(rosterBytes).toBeGreaterThan(0)
-  expect(rosterBytes).toBeLessThan(500_000)
+  expect(aclBytes).toBeGreaterThan(0)
+  expect(aclBytes).toBeLessThan(500_000)
 })

@@ -1,4 +1,4 @@
-// Tests the rules of a document's roster one by one, without cryptography. Each member's id and
+// Tests the rules of a document's ACL one by one, without cryptography. Each member's id and
 // keys are filled with its number.
 
 import { describe, expect, it } from 'vitest'
@@ -14,9 +14,9 @@ import {
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { AclSlot } from '../../protocol/documents/roster-slot.ts'
 
 const idOf = (member: number) => new Writer().u16(member).bytes(new Uint8Array(30)).done()
 const [signingKey, sealingKey] = [
@@ -50,7 +50,7 @@ const join = (member: number): Draft => ['join', record(member), ENVELOPES_HASH,
 const replace = (member: number): Draft => ['replace', record(member), ENVELOPES_HASH, PROOF]
 const LEAVE: Draft = ['leave']
 
-class Roster extends DocumentRoster {
+class Acl extends DocumentAcl {
   entry(signer: number, [kind, ...body]: Draft, version = this.version): LogEntry {
     const fields = {
       kind,
@@ -78,7 +78,7 @@ class Roster extends DocumentRoster {
     const entry = this.entry(signer, draft)
     const change = this.planChange(entry)
     if (change === undefined) {
-      throw new Error(`the roster refused this ${entry.kind} entry`)
+      throw new Error(`the ACL refused this ${entry.kind} entry`)
     }
 
     this.apply(entry, change)
@@ -100,21 +100,21 @@ class Roster extends DocumentRoster {
 }
 
 const [ADMIN, WRITER, READER, INVITATION] = [0, 1, 2, 3]
-/** Returns a roster at version 4, whose members have the same numbers as their slots. */
+/** Returns an ACL at version 4, whose members have the same numbers as their slots. */
 const team = () =>
-  new Roster()
+  new Acl()
     .append(ADMIN, create('admin'))
     .append(ADMIN, add(WRITER, 'write'))
     .append(ADMIN, add(READER, 'read'))
     .append(ADMIN, invite(INVITATION, 'write'))
-const numbers = (slots: readonly RosterSlot[]) => slots.map(({ number }) => number)
+const numbers = (slots: readonly AclSlot[]) => slots.map(({ number }) => number)
 
-describe('who may change the roster', () => {
-  const drafts = (roster: Roster): Draft[] => [
+describe('who may change the ACL', () => {
+  const drafts = (acl: Acl): Draft[] => [
     create('admin'),
     invite(9, 'read'),
     add(9, 'read'),
-    roster.removal([INVITATION]),
+    acl.removal([INVITATION]),
     join(9),
     replace(9),
     LEAVE,
@@ -122,8 +122,8 @@ describe('who may change the roster', () => {
     ['checkpoint'],
   ]
 
-  const allowed = (roster: Roster, signer: number) =>
-    drafts(roster).flatMap((draft) => (roster.accepts(signer, draft) ? [draft[0]] : []))
+  const allowed = (acl: Acl, signer: number) =>
+    drafts(acl).flatMap((draft) => (acl.accepts(signer, draft) ? [draft[0]] : []))
 
   it.each([
     ['the only admin', ADMIN, ['invite', 'add', 'remove', 'replace']],
@@ -135,18 +135,18 @@ describe('who may change the roster', () => {
     expect(allowed(team(), signer)).toEqual(kinds)
   })
 
-  it('an empty roster can only be created, and that of a password-protected document never changes', () => {
-    expect(allowed(new Roster(), 0)).toEqual(['create'])
-    expect(allowed(new Roster().append(0, create('write')), 0)).toEqual([])
+  it('an empty ACL can only be created, and that of a password-protected document never changes', () => {
+    expect(allowed(new Acl(), 0)).toEqual(['create'])
+    expect(allowed(new Acl().append(0, create('write')), 0)).toEqual([])
   })
 
   it('an entry must follow the last one, and have no trailing bytes', () => {
-    const roster = team()
-    const entry = roster.entry(WRITER, LEAVE)
-    expect(roster.planChange({ ...entry, version: 3 })).toBeUndefined()
-    expect(roster.planChange({ ...entry, previous: roster.hashAt(3) })).toBeUndefined()
-    expect(() => roster.planChange({ ...entry, body: ZERO_HASH })).toThrow(WireError)
-    expect([0, 1, 4].map((version) => roster.hashAt(version))).toEqual([
+    const acl = team()
+    const entry = acl.entry(WRITER, LEAVE)
+    expect(acl.planChange({ ...entry, version: 3 })).toBeUndefined()
+    expect(acl.planChange({ ...entry, previous: acl.hashAt(3) })).toBeUndefined()
+    expect(() => acl.planChange({ ...entry, body: ZERO_HASH })).toThrow(WireError)
+    expect([0, 1, 4].map((version) => acl.hashAt(version))).toEqual([
       ZERO_HASH,
       idOf(1_000),
       idOf(1_003),
@@ -162,14 +162,14 @@ describe('who may change the roster', () => {
 
 describe('invitations and additions', () => {
   it("a join uses up the invitation and takes the invitation's role", () => {
-    const roster = team()
-    expect(roster.slots[INVITATION]?.invitation).toEqual({ by: ADMIN, atSeconds: 9 })
-    expect(numbers(roster.members)).toEqual([0, 1, 2])
-    roster.append(INVITATION, join(9))
-    expect(numbers(roster.active)).toEqual([0, 1, 2, 4])
+    const acl = team()
+    expect(acl.slots[INVITATION]?.invitation).toEqual({ by: ADMIN, atSeconds: 9 })
+    expect(numbers(acl.members)).toEqual([0, 1, 2])
+    acl.append(INVITATION, join(9))
+    expect(numbers(acl.active)).toEqual([0, 1, 2, 4])
     const envelope = { epoch: 0, entryIndex: 4, index: 0, hash: ENVELOPES_HASH }
-    expect(roster.find(idOf(9))).toMatchObject({ role: 'write', since: 5, envelope })
-    expect(roster.accepts(INVITATION, join(10))).toBe(false)
+    expect(acl.find(idOf(9))).toMatchObject({ role: 'write', since: 5, envelope })
+    expect(acl.accepts(INVITATION, join(10))).toBe(false)
   })
 
   it('a member can join again only for a higher role', () => {
@@ -189,29 +189,29 @@ describe('invitations and additions', () => {
   it.each(ROLES)(
     'giving a writer the role %s ends its slot, and needs new keys only if it is a demotion',
     (role) => {
-      const roster = team().append(ADMIN, add(WRITER, role))
-      expect(numbers(roster.members)).toEqual([0, 2, 4])
-      expect(roster.slots[4]).toMatchObject({ role, isAddedByAdmin: true })
-      expect(roster.needsNewKeys).toBe(role === 'read')
+      const acl = team().append(ADMIN, add(WRITER, role))
+      expect(numbers(acl.members)).toEqual([0, 2, 4])
+      expect(acl.slots[4]).toMatchObject({ role, isAddedByAdmin: true })
+      expect(acl.needsNewKeys).toBe(role === 'read')
     },
   )
 
   /** Appends slots directly, because thousands of entries would take too long. */
   const padded = (length: number, until: number) => {
-    const roster = team()
+    const acl = team()
     const filler = {
-      ...(roster.slots[READER] as RosterSlot),
+      ...(acl.slots[READER] as AclSlot),
       id: idOf(99),
       accessHash: idOf(99),
       until,
     }
 
-    while (roster.slots.length < length) {
-      roster.slots.push(filler)
+    while (acl.slots.length < length) {
+      acl.slots.push(filler)
     }
 
     const drafts = [invite(9, 'read'), add(9, 'read'), add(WRITER, 'read'), replace(9)]
-    return drafts.map((draft) => roster.accepts(ADMIN, draft))
+    return drafts.map((draft) => acl.accepts(ADMIN, draft))
   }
 
   it('a full document takes no new members, but its members can still change', () => {
@@ -219,7 +219,7 @@ describe('invitations and additions', () => {
     expect(padded(DOCUMENT_MEMBERS_MAX, Infinity)).toEqual([false, false, true, true])
   })
 
-  it('a roster has at most 20,000 slots over its lifetime', () => {
+  it('an ACL has at most 20,000 slots over its lifetime', () => {
     expect(padded(19_999, 0)).toEqual([true, true, true, true])
     expect(padded(20_000, 0)).toEqual([false, false, false, false])
   })
@@ -227,38 +227,38 @@ describe('invitations and additions', () => {
 
 describe('replacing a key', () => {
   it("moves the member's role to a key that is not in use", () => {
-    const roster = team().append(WRITER, replace(9))
-    expect(roster.successorOf(roster.slots[WRITER])).toMatchObject({
+    const acl = team().append(WRITER, replace(9))
+    expect(acl.successorOf(acl.slots[WRITER])).toMatchObject({
       number: 4,
       role: 'write',
       id: idOf(9),
     })
 
-    expect([roster.slots[READER], undefined].map((slot) => roster.successorOf(slot))).toEqual([
+    expect([acl.slots[READER], undefined].map((slot) => acl.successorOf(slot))).toEqual([
       undefined,
       undefined,
     ])
-    expect(numbers(roster.members)).toEqual([0, 2, 4])
-    expect(roster.accepts(READER, replace(9))).toBe(false)
+    expect(numbers(acl.members)).toEqual([0, 2, 4])
+    expect(acl.accepts(READER, replace(9))).toBe(false)
   })
 
   it.each([ADMIN, WRITER])('is limited for everyone but admins (slot %i)', (first) => {
-    const roster = team().append(first, replace(4))
+    const acl = team().append(first, replace(4))
     for (let slot = 4; slot < 3 + REPLACEMENTS_MAX; slot++) {
-      roster.append(slot, replace(slot + 1))
+      acl.append(slot, replace(slot + 1))
     }
 
-    expect(roster.accepts(3 + REPLACEMENTS_MAX, replace(99))).toBe(first === ADMIN)
+    expect(acl.accepts(3 + REPLACEMENTS_MAX, replace(99))).toBe(first === ADMIN)
   })
 
   it('does not hide a member from an admin who knows only its first key', () => {
-    const roster = team()
+    const acl = team()
       .append(WRITER, replace(4))
       .append(4, replace(5))
       .append(READER, replace(6))
-    roster.append(ADMIN, add(WRITER, 'read'))
+    acl.append(ADMIN, add(WRITER, 'read'))
     const followed = [ADMIN, WRITER, READER, 99].map((member) =>
-      numbers(roster.findWithSuccessors(idOf(member))),
+      numbers(acl.findWithSuccessors(idOf(member))),
     )
     expect(followed).toEqual([[0], [5, 7], [6], []])
   })
@@ -266,20 +266,20 @@ describe('replacing a key', () => {
 
 describe('removals', () => {
   it('start an epoch, with an envelope for everyone who stays', () => {
-    const roster = team().rotate(WRITER)
-    expect(roster.epochs).toEqual([{ since: 0 }, { since: 5, previousKey: PREVIOUS_KEY }])
-    expect([roster.epoch, ...[0, 4, 5, 6].map((version) => roster.epochAt(version))]).toEqual([
+    const acl = team().rotate(WRITER)
+    expect(acl.epochs).toEqual([{ since: 0 }, { since: 5, previousKey: PREVIOUS_KEY }])
+    expect([acl.epoch, ...[0, 4, 5, 6].map((version) => acl.epochAt(version))]).toEqual([
       1, 0, 0, 1, 1,
     ])
-    expect(roster.slots.map(({ envelope }) => envelope?.epoch)).toEqual([1, 0, 1, 1])
-    expect(roster.slots[READER]?.envelope).toMatchObject({ entryIndex: 4, index: 1 })
-    expect(numbers(roster.active)).toEqual([0, 2, 3])
+    expect(acl.slots.map(({ envelope }) => envelope?.epoch)).toEqual([1, 0, 1, 1])
+    expect(acl.slots[READER]?.envelope).toMatchObject({ entryIndex: 4, index: 1 })
+    expect(numbers(acl.active)).toEqual([0, 2, 3])
   })
 
   it('cannot remove their signer, or nobody without a reason', () => {
-    const roster = team()
+    const acl = team()
     for (const slots of [[ADMIN], []]) {
-      expect(roster.accepts(ADMIN, roster.removal(slots))).toBe(false)
+      expect(acl.accepts(ADMIN, acl.removal(slots))).toBe(false)
     }
   })
 
@@ -287,16 +287,16 @@ describe('removals', () => {
     ['leave', LEAVE],
     ['replace', replace(9)],
   ])('must rotate the keys once after a %s entry', (_, draft) => {
-    const roster = team().rotate(READER).rotate(INVITATION).append(WRITER, draft)
-    expect(roster.needsNewKeys).toBe(true)
-    expect(roster.rotate().needsNewKeys).toBe(false)
+    const acl = team().rotate(READER).rotate(INVITATION).append(WRITER, draft)
+    expect(acl.needsNewKeys).toBe(true)
+    expect(acl.rotate().needsNewKeys).toBe(false)
   })
 
   it("make a member's entries void, unless the admin retains them", () => {
-    const roster = team().rotate(INVITATION).append(READER, LEAVE)
-    const isVoid = (signer: number, hash = ZERO_HASH) => roster.isVoid({ signer, hash })
+    const acl = team().rotate(INVITATION).append(READER, LEAVE)
+    const isVoid = (signer: number, hash = ZERO_HASH) => acl.isVoid({ signer, hash })
     expect(isVoid(READER)).toBe(false)
-    roster.append(ADMIN, roster.removal([WRITER], [idOf(7)]))
+    acl.append(ADMIN, acl.removal([WRITER], [idOf(7)]))
     expect([ADMIN, WRITER, READER, 99].map((signer) => isVoid(signer))).toEqual([
       false,
       true,
@@ -310,18 +310,18 @@ describe('removals', () => {
 
 describe('edits and checkpoints', () => {
   it('only writers and admins may sign them', () => {
-    const roster = team()
+    const acl = team()
     const signers = (kind: EntryKind) =>
-      [0, 1, 2, 3, 4].filter((slot) => roster.isContentByWriter(roster.entry(slot, [kind])))
+      [0, 1, 2, 3, 4].filter((slot) => acl.isContentByWriter(acl.entry(slot, [kind])))
     const kinds = ['edit', 'largeEdit', 'checkpoint', 'leave'] as const
     expect(kinds.map(signers)).toEqual([[0, 1], [0, 1], [0, 1], []])
   })
 
   it('an entry counts only at a version that exists and includes its signer', () => {
-    const roster = team().rotate(WRITER)
+    const acl = team().rotate(WRITER)
     const versions = (slot: number) =>
       [0, 1, 2, 3, 4, 5, 6].filter((at) =>
-        roster.isContentByWriter(roster.entry(slot, ['edit'], at)),
+        acl.isContentByWriter(acl.entry(slot, ['edit'], at)),
       )
     expect(versions(WRITER)).toEqual([2, 3, 4])
     expect(versions(ADMIN)).toEqual([1, 2, 3, 4, 5])
@@ -331,25 +331,25 @@ describe('edits and checkpoints', () => {
 describe('rewinding', () => {
   it('undoes the later entries, and no others', () => {
     const earlier = () => team().append(READER, LEAVE).append(ADMIN, add(WRITER, 'admin'))
-    const roster = earlier().append(INVITATION, join(9))
-    expect([roster.rewind(6), roster.rewind(6)]).toEqual([true, false])
-    expect(roster).toEqual(earlier())
+    const acl = earlier().append(INVITATION, join(9))
+    expect([acl.rewind(6), acl.rewind(6)]).toEqual([true, false])
+    expect(acl).toEqual(earlier())
   })
 
   it('keeps the entry whose signature covers the last removal', () => {
-    const roster = team().rotate(READER).append(ADMIN, add(9, 'read')).append(WRITER, LEAVE)
-    Object.assign(roster.entries[4] as LogEntry, { signature: NO_BYTES })
+    const acl = team().rotate(READER).append(ADMIN, add(9, 'read')).append(WRITER, LEAVE)
+    Object.assign(acl.entries[4] as LogEntry, { signature: NO_BYTES })
 
-    roster.rewind(0)
-    expect(roster.version).toBe(6)
+    acl.rewind(0)
+    expect(acl.version).toBe(6)
   })
 
   it('stops at the creation or at the last removal', () => {
-    const rosters = [team(), team().rotate(READER).rotate(WRITER).append(INVITATION, join(9))]
-    for (const roster of rosters) {
-      roster.rewind(0)
+    const acls = [team(), team().rotate(READER).rotate(WRITER).append(INVITATION, join(9))]
+    for (const acl of acls) {
+      acl.rewind(0)
     }
 
-    expect(rosters.map(({ version }) => version)).toEqual([1, 6])
+    expect(acls.map(({ version }) => version)).toEqual([1, 6])
   })
 })

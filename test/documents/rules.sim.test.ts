@@ -16,7 +16,7 @@ import { appendFrame, HostileClient } from './hostile-client.ts'
 import { EMPTY_UPDATE, harmfulUpdate, updateOf } from './hostile-updates.ts'
 import { appendedKind, crash, insert, startScene, sync, type } from './scene.ts'
 
-describe('the roster', () => {
+describe('the ACL', () => {
   it('takes an invitation for seven days, even from a peer that is already a member', async () => {
     const { scene, team, ada } = await startScene()
     const reader = await HostileClient.admit(scene, 'bob', 'read')
@@ -64,12 +64,12 @@ describe('the roster', () => {
     await crash(ada)
 
     await bob.run(({ members }) => members.remove(bob.tab.waypost.id))
-    expect(log.roster.epoch).toBe(0)
+    expect(log.acl.epoch).toBe(0)
     await scene.open('ada')
 
-    const { roster, slot, suite } = await scene.memberWith(bobsKeys)
-    const epochs = await openEpochs(suite, roster, slot, bobsKeys)
-    expect([roster.epoch, epochs[1]]).toEqual([1, undefined])
+    const { acl, slot, suite } = await scene.memberWith(bobsKeys)
+    const epochs = await openEpochs(suite, acl, slot, bobsKeys)
+    expect([acl.epoch, epochs[1]]).toEqual([1, undefined])
   })
 
   it('of a deleted document takes nothing more, and the edge erases the content after a week', async () => {
@@ -131,7 +131,7 @@ describe('a removal', () => {
     await admin.catchUp()
     interceptLedger(team, (method) => method === 'draw' && { exhausted: 'the budget' })
 
-    const slot = admin.roster.members[1]!
+    const slot = admin.acl.members[1]!
     const retained = log.tail.map(({ hash }) => hash)
     expect(await admin.append(await admin.remove(Array(201).fill(slot), retained))).toBe('quota')
     expect(await admin.append(await admin.remove([slot], retained))).toBe('ok')
@@ -146,8 +146,8 @@ describe('a removal', () => {
       await admin.append(await admin.invite(await admin.newKeys(), 'read', team.world.nowMs))
     }
 
-    const invitation = admin.roster.entries.at(-1) as LogEntry
-    const honest = await admin.remove(admin.roster.active.slice(-1))
+    const invitation = admin.acl.entries.at(-1) as LogEntry
+    const honest = await admin.remove(admin.acl.active.slice(-1))
 
     let releasedBytes = 0
     interceptLedger(team, (method, [, bytes]) => {
@@ -156,7 +156,7 @@ describe('a removal', () => {
 
     // A new invitation replaces each removed one, so every removal has as many envelopes.
     for (let round = 0; round < 6; round++) {
-      const ended = new Writer().u16(1).u16(admin.roster.active.at(-1)!.number).done()
+      const ended = new Writer().u16(1).u16(admin.acl.active.at(-1)!.number).done()
       const body = concat([ended, honest.body.slice(ended.length)])
       const envelopes = round % 2 === 0 ? honest.envelopes : []
 
@@ -187,7 +187,7 @@ describe('a removal', () => {
     await crash(ada, bob)
 
     // The log has only three entries, so no other writer had to upload the letters again.
-    expect([log.roster.epoch, log.head.seq, attempts.length]).toEqual([1, 3, 2])
+    expect([log.acl.epoch, log.head.seq, attempts.length]).toEqual([1, 3, 2])
     expect((await scene.open('carol', invitation)).text).toBe('abc')
   })
 
@@ -206,14 +206,14 @@ describe('a removal', () => {
       await team.advance(15)
     }
 
-    expect(log.roster.epoch).toBe(1)
+    expect(log.acl.epoch).toBe(1)
   })
 
   it('that is outdated and never retried pauses the log only briefly', async () => {
     const { scene, team, log, ada } = await startScene()
     const admin = await HostileClient.admit(scene, 'admin', 'admin')
     await type(ada, 'a')
-    expect(await admin.append(await admin.remove(admin.roster.slots.slice(0, 1)), 1)).toBe('stale')
+    expect(await admin.append(await admin.remove(admin.acl.slots.slice(0, 1)), 1)).toBe('stale')
 
     await insert(ada, 'b')
     await team.advance(REMOVAL_PAUSE_MS - SECOND)

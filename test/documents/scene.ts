@@ -22,7 +22,7 @@ import {
   RESULTS,
   type RequestResult,
 } from '../../protocol/documents/frames.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { cheapSuite } from '../sim/cheap-suite.ts'
 import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'
 import { FakeResponse } from '../sim/clients/http.ts'
@@ -189,10 +189,10 @@ export class Scene {
     return memberKeys(this.suite, bytes.slice(SIZES.hash, 2 * SIZES.hash))
   }
 
-  /** Resolves to what the holder of these keys can do with the edge's present roster. */
+  /** Resolves to what the holder of these keys can do with the edge's present ACL. */
   async memberWith(keys: MemberKeys): Promise<Member> {
     const member = new Member(this.suite, this.idBytes, keys)
-    await member.follow(this.log.roster)
+    await member.follow(this.log.acl)
 
     return member
   }
@@ -383,24 +383,24 @@ export class EdgeLog {
     return this.#rows.list({ prefix: 'entry/', startAfter }).map(([, row]) => row as never)
   }
 
-  get roster(): DocumentRoster {
-    const roster = new DocumentRoster()
+  get acl(): DocumentAcl {
+    const acl = new DocumentAcl()
     for (;;) {
-      const row = this.#rows.get(`roster/${roster.version}`) as EntryRow | undefined
+      const row = this.#rows.get(`roster/${acl.version}`) as EntryRow | undefined
       if (row === undefined) {
-        return roster
+        return acl
       }
 
       const entry = { ...parseLogEntry(row.bytes), hash: row.hash }
-      roster.apply(entry, roster.planChange(entry) ?? {})
+      acl.apply(entry, acl.planChange(entry) ?? {})
     }
   }
 
   /** The size that `DOCUMENT_BYTES_MAX` limits. */
   get bytes(): number {
-    const { head, checkpoint, roster } = this
-    const rosterBytes = roster.entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
-    return rosterBytes + checkpoint.length + head.total - checkpoint.total
+    const { head, checkpoint, acl } = this
+    const aclBytes = acl.entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
+    return aclBytes + checkpoint.length + head.total - checkpoint.total
   }
 
   get socketCount(): number {
@@ -441,9 +441,9 @@ export class EdgeLog {
     team.edge.restart(0)
   }
 
-  /** Deletes the envelopes of the newest roster entry, and restarts the edge. */
+  /** Deletes the envelopes of the newest ACL entry, and restarts the edge. */
   dropNewestEnvelopes(): void {
-    const key = `roster/${this.roster.version - 1}`
+    const key = `roster/${this.acl.version - 1}`
     const row = this.#rows.get(key) as EntryRow
     const bytes = encodeLogEntry({ ...parseLogEntry(row.bytes), envelopes: [] })
 

@@ -136,9 +136,9 @@ class Schedule {
   #readerKeys: MemberKeys | undefined
   #invitation = ''
   #backup: Backup = new Map()
-  /** The highest roster version that the edge has had. */
+  /** The highest ACL version that the edge has had. */
   #version = 0
-  #rosterChanges = new AbortController()
+  #aclChanges = new AbortController()
 
   constructor(scene: Scene, random: Random) {
     this.#scene = scene
@@ -340,15 +340,15 @@ class Schedule {
   }
 
   /**
-   * Removes a member, unless the edge has lost roster entries that have not been uploaded again
-   * yet. A change at that point would fork the roster, and a fork needs manual repair.
+   * Removes a member, unless the edge has lost ACL entries that have not been uploaded again
+   * yet. A change at that point would fork the ACL, and a fork needs manual repair.
    */
   async #remove(chosen: User, editor: Editor): Promise<void> {
-    if (this.#scene.log.roster.version < this.#version) {
+    if (this.#scene.log.acl.version < this.#version) {
       return
     }
 
-    const { signal } = this.#rosterChanges
+    const { signal } = this.#aclChanges
     const startRemoval = ({ tab, document }: Editor, id: string) =>
       tab.start(() => errorCode(document.members.remove(id, { signal })).catch(ignoreAbort))
     const ignoreAbort = (error: unknown) => {
@@ -384,13 +384,13 @@ class Schedule {
     }
 
     const { client, backdated } = this.#hostile
-    if (isEdgeLying && scene.log.roster.isVoid(backdated)) {
+    if (isEdgeLying && scene.log.acl.isVoid(backdated)) {
       this.#counts.backdated++
       return scene.log.forceEdit(backdated)
     }
 
     await client.catchUp()
-    if (client.roster.find(client.self.id) === undefined) {
+    if (client.acl.find(client.self.id) === undefined) {
       return
     }
 
@@ -468,10 +468,10 @@ class Schedule {
     }
 
     // An abort runs the listeners of the owner's tabs, so it has to happen in one of them.
-    await [...this.#owner.editors][0]?.tab.run(() => this.#rosterChanges.abort())
-    this.#rosterChanges = new AbortController()
+    await [...this.#owner.editors][0]?.tab.run(() => this.#aclChanges.abort())
+    this.#aclChanges = new AbortController()
 
-    this.#version = Math.max(this.#version, log.roster.version)
+    this.#version = Math.max(this.#version, log.acl.version)
     log.restore(this.#backup)
   }
 
@@ -484,8 +484,8 @@ class Schedule {
     // A lying edge can hide a checkpoint from the admin, who then invalidates the checkpoint by
     // removing a member. Such an edge could also simply delete the checkpoint. In both cases,
     // writers upload the content again, as they do after a false checkpoint.
-    const { checkpoint, roster } = scene.log
-    const mayHaveHidden = this.#edgeKind === 'lying' && checkpoint.seq > 0 && roster.epoch > 0
+    const { checkpoint, acl } = scene.log
+    const mayHaveHidden = this.#edgeKind === 'lying' && checkpoint.seq > 0 && acl.epoch > 0
     const mayLackContent =
       this.#edgeKind === 'forgetful' || mayHaveHidden || this.#counts.falseCheckpoints > 0
 
@@ -522,7 +522,7 @@ class Schedule {
       throw new Error(`writers differ: ${contents.join(' | ')}`)
     }
 
-    this.#counts.removals = scene.log.roster.epoch
+    this.#counts.removals = scene.log.acl.epoch
     await this.#checkRemovedMembers(await this.#settle(this.#owner))
     await this.#checkClosing(editors)
   }
@@ -589,14 +589,14 @@ class Schedule {
     throw new Error('the writers never stop appending')
   }
 
-  /** Those whom the roster no longer lists must get nothing new, from the edge or from peers. */
+  /** Those whom the ACL no longer lists must get nothing new, from the edge or from peers. */
   async #checkRemovedMembers(admin: Editor): Promise<void> {
     const { team, log } = this.#scene
-    const { roster } = log
+    const { acl } = log
 
     const removed: Editor[] = []
     for (const user of this.#leaving) {
-      if (roster.find(parsePeerId(user.id)) === undefined) {
+      if (acl.find(parsePeerId(user.id)) === undefined) {
         removed.push(await this.#openEditor(user))
       }
     }

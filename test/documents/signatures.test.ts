@@ -21,7 +21,7 @@ import {
   type MemberRecord,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
@@ -39,8 +39,8 @@ const [READ, WRITE, ADMIN] = [Uint8Array.of(0), Uint8Array.of(1), Uint8Array.of(
 const id = await documentId(suite.hash, ada.id, SALT)
 
 function document(documentId = id) {
-  const roster = new DocumentRoster()
-  const signatures = new EntrySignatures(suite, documentId, roster)
+  const acl = new DocumentAcl()
+  const signatures = new EntrySignatures(suite, documentId, acl)
   const sign = (
     { key }: MemberKeys,
     signer: number,
@@ -48,14 +48,14 @@ function document(documentId = id) {
     body: Uint8Array[] = [],
     previous?: Uint8Array,
   ) => {
-    const { version } = roster
+    const { version } = acl
     const fields = { kind, schema: 0, version, signer, body: concat(body) }
-    return signatures.sign(key, { ...fields, previous: previous ?? roster.hashAt(version) })
+    return signatures.sign(key, { ...fields, previous: previous ?? acl.hashAt(version) })
   }
 
   const accepts = async (entry: LogEntry) => (await signatures.verifyChange(entry)) !== undefined
   const append = async (entry: LogEntry) =>
-    roster.apply(entry, (await signatures.verifyChange(entry))!)
+    acl.apply(entry, (await signatures.verifyChange(entry))!)
   return { signatures, sign, accepts, append }
 }
 
@@ -88,7 +88,7 @@ it("accepts a creation only from the peer and with the salt that the document's 
   expect(await team.accepts(await team.sign(ada, 0, 'create', creation(ada.record)))).toBe(false)
 })
 
-it("accepts a change only if the roster allows it and it has its signer's signature", async () => {
+it("accepts a change only if the ACL allows it and it has its signer's signature", async () => {
   const { sign, accepts } = team
   const added = addition(READ, newcomer.record, newcomer.proof)
   const invited = invitation(newcomer.record)

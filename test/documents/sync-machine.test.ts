@@ -25,7 +25,7 @@ import type {
   SyncStatus,
 } from '../../protocol/documents/sync-types.ts'
 
-const ROSTER_VERSION = 3
+const ACL_VERSION = 3
 const ENTRY = { kind: 'add', signature: Uint8Array.of(1) } as LogEntry
 
 /** As a job's result, this leaves the job unfinished until `finish` is called. */
@@ -38,9 +38,9 @@ const keysNamed = (name: string) => {
 
 /** What the machine reads, and the results of its jobs unless a test changes them. */
 function createState(memberChanges: object) {
-  const roster = {
-    version: ROSTER_VERSION,
-    envelopesCompleteUpTo: ROSTER_VERSION,
+  const acl = {
+    version: ACL_VERSION,
+    envelopesCompleteUpTo: ACL_VERSION,
     entries: [ENTRY, ENTRY, ENTRY],
     epoch: 0,
     needsNewKeys: false,
@@ -49,7 +49,7 @@ function createState(memberChanges: object) {
     isVoid: () => false,
   }
   const members = {
-    roster,
+    acl,
     role: 'write',
     self: keysNamed('own'),
     invitation: undefined as object | undefined,
@@ -67,12 +67,12 @@ function createState(memberChanges: object) {
   }
 
   const results: { [Name in keyof SyncJobs]?: () => unknown } = {
-    readRoster: () => 'complete',
+    readAcl: () => 'complete',
     readContent: () => 0,
     mergeEdits: () => Uint8Array.of(1),
     appendEdit: () => 'ok',
     appendRun: () => 'ok',
-    appendRosterEntry: () => 'ok',
+    appendAclEntry: () => 'ok',
     startCheckpoint: () => true,
     discardInvitation: () => {
       members.invitation = undefined
@@ -118,15 +118,15 @@ function createHost(memberChanges: object = {}) {
     },
 
     page({ isLast = true } = {}): void {
-      const versions = { rosterVersion: ROSTER_VERSION, envelopesCompleteUpTo: ROSTER_VERSION }
-      const content = { roster: [], checkpoint: NO_BYTES, entries: [], after: 0 }
-      const page = { ...versions, ...content, rosterHash: ZERO_HASH, isLast, isRestart: false }
+      const versions = { aclVersion: ACL_VERSION, envelopesCompleteUpTo: ACL_VERSION }
+      const content = { acl: [], checkpoint: NO_BYTES, entries: [], after: 0 }
+      const page = { ...versions, ...content, aclHash: ZERO_HASH, isLast, isRestart: false }
 
       host.receive('page', 0, parseDocumentFrame(encodePageFrame(page))?.payload)
     },
 
     /** Denies the key that is being presented, and returns the first letter of its name. */
-    deny(denial: Denial = 'unknown', edgeVersion = ROSTER_VERSION): string {
+    deny(denial: Denial = 'unknown', edgeVersion = ACL_VERSION): string {
       const { accessKey } = parseRead(parseDocumentFrame(machine.readFrame())!.payload)
       host.receive('denied', edgeVersion, Uint8Array.of(DENIALS.indexOf(denial)))
 
@@ -174,20 +174,20 @@ describe('the order of work', () => {
     host.results.readContent = () => WAIT
     host.page()
     host.page()
-    expect(host.jobs).toEqual(['readRoster', 'readContent'])
+    expect(host.jobs).toEqual(['readAcl', 'readContent'])
 
     host.finish(0)
-    expect(host.jobs).toEqual(['readRoster', 'readContent', 'readRoster', 'readContent'])
+    expect(host.jobs).toEqual(['readAcl', 'readContent', 'readAcl', 'readContent'])
   })
 
   it('does not continue a page on a later connection', () => {
     const host = createHost()
-    host.results.readRoster = () => WAIT
+    host.results.readAcl = () => WAIT
     host.page()
     host.dispatch({ kind: 'lost' })
     host.finish('complete')
 
-    expect(host.jobs).toEqual(['readRoster'])
+    expect(host.jobs).toEqual(['readAcl'])
     expect(host.status.isSynced).toBe(false)
   })
 
@@ -217,16 +217,16 @@ describe('the order of work', () => {
     expect(host.count('appendEdit')).toBe(1)
   })
 
-  it('gives a change of the roster its turn while pages keep arriving', () => {
+  it('gives a change of the ACL its turn while pages keep arriving', () => {
     const host = createSyncedHost()
     host.results.readContent = () => WAIT
     host.page()
-    host.dispatch({ kind: 'changeRoster', call: { build: async () => ENTRY } })
+    host.dispatch({ kind: 'changeAcl', call: { build: async () => ENTRY } })
 
     host.page()
     host.finish(0)
 
-    expect(host.jobs.slice(0, 3)).toEqual(['readRoster', 'readContent', 'buildForCall'])
+    expect(host.jobs.slice(0, 3)).toEqual(['readAcl', 'readContent', 'buildForCall'])
   })
 })
 
@@ -320,19 +320,19 @@ describe('calls', () => {
   })
 
   it.each([{ isConfirmed: false }, { lacksEnvelope: true }])(
-    'holds a change of the roster back with %o',
+    'holds a change of the ACL back with %o',
     (memberChanges) => {
       const host = createSyncedHost()
       Object.assign(host.members, memberChanges)
-      host.dispatch({ kind: 'changeRoster', call: { build: async () => undefined } })
+      host.dispatch({ kind: 'changeAcl', call: { build: async () => undefined } })
 
       expect(host.jobs).toEqual([])
     },
   )
 
-  it('rejects the waiting changes of the roster when it gives up', () => {
+  it('rejects the waiting changes of the ACL when it gives up', () => {
     const host = createHost()
-    host.dispatch({ kind: 'changeRoster', call: { build: async () => ENTRY } })
+    host.dispatch({ kind: 'changeAcl', call: { build: async () => ENTRY } })
     host.deny('removed')
 
     expect(host.settled()).toMatchObject([{ error: { code: 'removed' } }])
@@ -371,9 +371,9 @@ describe('getting in', () => {
     expect(host.deny()).toBe('o')
   })
 
-  it('uploads its roster to an edge that lacks it, and does not count that denial', () => {
+  it('uploads its ACL to an edge that lacks it, and does not count that denial', () => {
     const host = createHost({ former })
-    host.deny('unknown', ROSTER_VERSION - 1)
+    host.deny('unknown', ACL_VERSION - 1)
 
     expect(host.jobs).toEqual(['appendRun'])
     expect(host.deny()).toBe('o')
@@ -392,7 +392,7 @@ describe('getting in', () => {
   ])('after the answer %s to its join, presents the key %s', (result, key, problem) => {
     const host = createHost({ invitation: keysNamed('invitation') })
     host.results.buildChange = () => ENTRY
-    host.results.appendRosterEntry = () => result
+    host.results.appendAclEntry = () => result
     host.deny()
     host.page({ isLast: false })
 
@@ -421,7 +421,7 @@ describe("getting into a room's document", () => {
     ['read', 'unknown', 'renewGroupKey'],
   ] as const)('as %s, answers an older edge that says %s with %s', (role, denial, job) => {
     const host = createHost({ ...inGroup, role })
-    host.deny(denial, ROSTER_VERSION - 1)
+    host.deny(denial, ACL_VERSION - 1)
 
     expect(host.jobs).toEqual([job])
   })

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { RosterChanges } from '../../client/documents/members/roster-changes.ts'
+import { AclChanges } from '../../client/documents/members/roster-changes.ts'
 import { getOpenDocuments } from '../../client/documents/open-documents.ts'
 import { replayIntoDoc } from '../../client/documents/yjs.ts'
 import { createBackend } from '../../client/server/index.ts'
@@ -159,31 +159,31 @@ it('hands out a request for a checkpoint once, and no large edit displaces its u
 
 it('repeats a rotation that an edit has overtaken, and retains that edit', async () => {
   const [server, room] = [await openClient(edge.url, withAccess({})), newRoom()]
-  const roster = await openLog(server, room, 'roster')
-  await roster.addGroup('write')
+  const acl = await openLog(server, room, 'roster')
+  await acl.addGroup('write')
   const log = await openLog(server, room, 'content')
 
   const { suite } = getFeatureHost(server, 'documents')
-  const self = await memberKeys(suite, await groupSeed(server, roster.epoch, 'write'))
-  const id = fromBase64url(roster.epoch.id) as Uint8Array
+  const self = await memberKeys(suite, await groupSeed(server, acl.epoch, 'write'))
+  const id = fromBase64url(acl.epoch.id) as Uint8Array
   const documents = getOpenDocuments(await openClient(edge.url, withAccess({})))
   const writer = await documents.load({ id, self, room: { name: room } })
   await documents.connect(writer)
 
   // The writer appends after the rotation has been built.
-  const { removeGroups } = RosterChanges.prototype
-  const builds = vi.spyOn(RosterChanges.prototype, 'removeGroups')
+  const { removeGroups } = AclChanges.prototype
+  const builds = vi.spyOn(AclChanges.prototype, 'removeGroups')
   onTestFinished(() => builds.mockRestore())
-  builds.mockImplementationOnce(async function (this: RosterChanges) {
+  builds.mockImplementationOnce(async function (this: AclChanges) {
     const entry = await removeGroups.call(this)
     writer.doc.getArray().push(['late'])
     await writer.sync()
     return entry
   })
 
-  await roster.rotate()
+  await acl.rotate()
 
-  expect(roster.epoch.roles).toEqual([])
+  expect(acl.epoch.roles).toEqual([])
   expect(
     replayIntoDoc((await log.read()).updates)
       .getArray()
@@ -191,7 +191,7 @@ it('repeats a rotation that an edit has overtaken, and retains that edit', async
   ).toEqual(['late'])
 })
 
-it('reconnects, and uploads its stored roster to an edge that has lost the document', async () => {
+it('reconnects, and uploads its stored ACL to an edge that has lost the document', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   const [closed, open] = [newRoom(), newRoom()]
   const first = await openLog(waypost, closed, 'roster')

@@ -1,7 +1,7 @@
 // Syncs the documents that the application does not have open.
-// protocol/documents/background-sync.ts decides when a round runs, and which
-// documents of the catalogue it takes. A round uploads their unsent edits, and a refresh also
-// downloads some that others may have changed.
+// protocol/documents/background-sync.ts decides when a round runs, and which documents of the
+// catalogue it takes. A round uploads their unsent edits, and a refresh also downloads some that
+// others may have changed.
 //
 // The background sync chooses documents by their *check date*, the time when the edge last answered
 // this device about them. A successful sync records it by itself. We record it for a document that

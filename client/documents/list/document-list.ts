@@ -232,7 +232,7 @@ export async function undeleteDocument(
       const listEntry = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
       documents.notes.add(access, origin.name ? { ...listEntry, name: origin.name } : listEntry)
 
-      const wasEverDeleted = members.roster.deletionCount > 0
+      const wasEverDeleted = members.acl.deletionCount > 0
       if (wasEverDeleted && members.role === 'admin') {
         await notifyMembers(documents, members, origin.name)
       }
@@ -287,7 +287,7 @@ function refusedUndeletionError({ role }: Membership): WaypostError {
  */
 async function notifyMembers(
   documents: OpenDocuments,
-  { id, roster }: Membership,
+  { id, acl }: Membership,
   name: string | undefined,
 ): Promise<void> {
   // Shares go from one user to another, so a client without a login cannot send any.
@@ -298,7 +298,7 @@ async function notifyMembers(
   const sharing = new Sharing(documents, id, name)
   const failures: unknown[] = []
 
-  for (const member of roster.members) {
+  for (const member of acl.members) {
     await notifyMember(sharing, peerIdText(member.id)).catch((error) => {
       documents.host.report.failure('sharing an undeleted document')(error)
       failures.push(error)

@@ -225,12 +225,12 @@ function judgeMove(
   replica: Replica,
   { isUnopened }: DocumentToMove,
 ): MoveOutcome | Error | undefined {
-  const { roster, slot } = replica.members
+  const { acl, slot } = replica.members
   const { syncProblem, refusal, rotationResult } = replica.status
 
   if (hasMoved(replica)) {
     // A deleted document needs no rotation now, because it gets new keys if it is ever undeleted.
-    if (!roster.needsNewKeys || roster.isDeleted) {
+    if (!acl.needsNewKeys || acl.isDeleted) {
       return 'moved'
     }
 
@@ -253,15 +253,15 @@ function judgeMove(
 }
 
 /** True if the new identity is a member, and none of the former ones still is. */
-function hasMoved({ members: { slot, former, roster } }: Replica): boolean {
-  return slot !== undefined && !former.some((keys) => roster.find(keys.id))
+function hasMoved({ members: { slot, former, acl } }: Replica): boolean {
+  return slot !== undefined && !former.some((keys) => acl.find(keys.id))
 }
 
 /** Notes a deletion or a removal in the user's list, which the new identity will inherit. */
 function recordFate({ notes }: OpenDocuments, replica: Replica): void {
   const { id } = replica.access
 
-  if (replica.members.roster.isDeleted) {
+  if (replica.members.acl.isDeleted) {
     // A deleted document moves too, so that the new identity can still undelete it.
     const isMember = hasMoved(replica)
     notes.add({ id }, { isRemoved: !isMember, isDeleted: true, deletedAtMs: wallClockMs() })

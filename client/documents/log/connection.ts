@@ -306,10 +306,10 @@ export class LogConnection {
    * Without `decrypts`, all updates are empty.
    */
   async openPage(page: LogPage, rows: readonly LogRow[], decrypts = true): Promise<PageRows> {
-    const { signatures, roster } = this.#members
+    const { signatures, acl } = this.#members
     const toRow = async (entry: LogEntry, position: LogPosition, previous?: Uint8Array) => {
       const { hash, signer, schema } = entry
-      const isEmpty = !decrypts || roster.isVoid(entry)
+      const isEmpty = !decrypts || acl.isVoid(entry)
       const update = isEmpty ? NO_BYTES : await this.#decrypt(entry, position.seq)
 
       // A digest may be a view of the entry's bytes, which the row must not hold on to.
@@ -437,8 +437,8 @@ export class LogConnection {
       return ownBlob.update
     }
 
-    const { epochs, roster } = this.#members
-    const keys = epochs[roster.epochAt(entry.version)]
+    const { epochs, acl } = this.#members
+    const keys = epochs[acl.epochAt(entry.version)]
     if (keys === undefined) {
       throw new SyncFailure('unverified')
     }

@@ -1,5 +1,5 @@
 // Implements `document.members` and `delete()` for a private document, by turning the application's
-// calls into changes of the roster. It also looks up the user behind each member. The code that
+// calls into changes of the ACL. It also looks up the user behind each member. The code that
 // calls the user directory (sharing.ts) is loaded on demand.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -8,7 +8,7 @@ import { isPeerId, type PeerId, peerIdText } from '../../../protocol/core/identi
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { memberKeys } from '../../../protocol/documents/crypto/member-keys.ts'
 import { type LogEntry, ROLES } from '../../../protocol/documents/entry.ts'
-import type { RosterSlot } from '../../../protocol/documents/roster-slot.ts'
+import type { AclSlot } from '../../../protocol/documents/roster-slot.ts'
 import type { SyncStatus } from '../../../protocol/documents/sync-types.ts'
 import type { UserRecord } from '../../../protocol/users/directory.ts'
 import { type CallOptions, checkChoice, loadCode } from '../../core/index.ts'
@@ -17,7 +17,7 @@ import type { DocumentMember, DocumentMembers, Role } from '../api.ts'
 import { formatUrl, parseUrl } from '../document-url.ts'
 import type { OpenDocuments } from '../open-documents.ts'
 import type { Replica } from '../replica.ts'
-import type { RosterChanges } from './roster-changes.ts'
+import type { AclChanges } from './roster-changes.ts'
 
 const INVITATION_SEED_BYTES = 32
 
@@ -66,13 +66,13 @@ export class MemberList implements DocumentMembers {
   followStatus(): void {
     const before = this.#knownStatus
     const { status } = this.#replica
-    const hasNewRoster = status.rosterVersion !== before.rosterVersion
+    const hasNewAcl = status.aclVersion !== before.aclVersion
     this.#knownStatus = status
 
-    if (hasNewRoster || hasLostAccess(status) !== hasLostAccess(before)) {
+    if (hasNewAcl || hasLostAccess(status) !== hasLostAccess(before)) {
       this.#onChange()
     }
-    if (hasNewRoster || status.isSynced !== before.isSynced) {
+    if (hasNewAcl || status.isSynced !== before.isSynced) {
       this.#identifyMembers()
     }
   }
@@ -85,7 +85,7 @@ export class MemberList implements DocumentMembers {
       return []
     }
 
-    return members.roster.members.map((slot) => {
+    return members.acl.members.map((slot) => {
       const id = peerIdText(slot.id)
       return { id, userId: getExtensions(host).userOfKey?.(id), role: slot.role }
     })
@@ -94,11 +94,11 @@ export class MemberList implements DocumentMembers {
   /** Appends the entries that `build` returns, until it has none left. */
   #change(
     what: string,
-    build: (changes: RosterChanges) => Promise<LogEntry | undefined>,
+    build: (changes: AclChanges) => Promise<LogEntry | undefined>,
     limits?: CallOptions,
   ): Promise<void> {
     const replica = this.#replica
-    return replica.changeRoster(what, async () => build(await replica.loadRosterChanges()), limits)
+    return replica.changeAcl(what, async () => build(await replica.loadAclChanges()), limits)
   }
 
   // ---- adding -----------------------------------------------------------------------------------
@@ -145,8 +145,8 @@ export class MemberList implements DocumentMembers {
       limits,
     )
 
-    // If the member has since moved to another key, this identity is not in the roster.
-    if (this.#replica.members.roster.find(share.identity.id) !== undefined) {
+    // If the member has since moved to another key, this identity is not in the ACL.
+    if (this.#replica.members.acl.find(share.identity.id) !== undefined) {
       await share.send()
     }
   }
@@ -155,7 +155,7 @@ export class MemberList implements DocumentMembers {
   async #changeRole(peerId: PeerId, role: Role, limits: CallOptions): Promise<void> {
     const id = parsePeerId(peerId)
 
-    const [slot] = this.#replica.members.roster.findWithSuccessors(id)
+    const [slot] = this.#replica.members.acl.findWithSuccessors(id)
     if (slot === undefined) {
       const problem = 'add: this peer is neither a member nor a logged-in user'
       throw new WaypostError('not-found', problem, {
@@ -201,9 +201,9 @@ export class MemberList implements DocumentMembers {
 
     // A member can have several slots, and can move to a new one meanwhile by replacing its key. So
     // each `build` looks for the next slot afresh.
-    const slotsToRemove = new Set<RosterSlot>()
-    const build = async (changes: RosterChanges) => {
-      const [slot] = ids.flatMap((id) => this.#replica.members.roster.findWithSuccessors(id))
+    const slotsToRemove = new Set<AclSlot>()
+    const build = async (changes: AclChanges) => {
+      const [slot] = ids.flatMap((id) => this.#replica.members.acl.findWithSuccessors(id))
       if (slot === undefined) {
         this.#checkRemoved([...slotsToRemove])
         return undefined
@@ -217,7 +217,7 @@ export class MemberList implements DocumentMembers {
     await this.#withdrawShares(slotsToRemove)
   }
 
-  /** Resolves to the ids under which the roster may list a user, a peer or an invite URL. */
+  /** Resolves to the ids under which the ACL may list a user, a peer or an invite URL. */
   async #findIdsToRemove(who: MemberArgument): Promise<Uint8Array[]> {
     // A user may still be a member under identities that it has replaced, and those may have been
     // stolen.
@@ -244,10 +244,10 @@ export class MemberList implements DocumentMembers {
    * Checks the slots that we have tried to remove. Throws if there were none, or if one was an
    * invitation that somebody used before our removal reached the edge.
    */
-  #checkRemoved(slots: readonly RosterSlot[]): void {
-    const isUsedInvitation = (slot: RosterSlot) =>
+  #checkRemoved(slots: readonly AclSlot[]): void {
+    const isUsedInvitation = (slot: AclSlot) =>
       slot.invitation !== undefined &&
-      this.#replica.members.roster.endingEntryOf(slot)?.kind === 'join'
+      this.#replica.members.acl.endingEntryOf(slot)?.kind === 'join'
 
     if (slots.length === 0 || slots.some(isUsedInvitation)) {
       const problem = 'remove: there is no such member or unused invitation'
@@ -272,7 +272,7 @@ export class MemberList implements DocumentMembers {
     }
 
     await withDeadline(
-      this.#withdrawShares(replica.members.roster.members),
+      this.#withdrawShares(replica.members.acl.members),
       WITHDRAW_WAIT_MS,
       () => {},
     )
@@ -295,7 +295,7 @@ export class MemberList implements DocumentMembers {
    * Takes the document out of these users' lists. Only `add` puts it there, not an invitation. A
    * failure is only reported, because a leftover share grants no access.
    */
-  async #withdrawShares(slots: Iterable<RosterSlot>): Promise<void> {
+  async #withdrawShares(slots: Iterable<AclSlot>): Promise<void> {
     for (const { id, isAddedByAdmin } of slots) {
       if (isAddedByAdmin && this.#hasLogins) {
         await this.#loadSharing()

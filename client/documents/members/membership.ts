@@ -1,5 +1,5 @@
-// This client's place in a document's roster: its role, and the keys that it holds. This class
-// verifies and stores the roster's entries, and signs our own. It does no networking.
+// This client's place in a document's ACL: its role, and the keys that it holds. This class
+// verifies and stores the ACL's entries, and signs our own. It does no networking.
 //
 // Only the edge decides the order of entries. A member could sign two entries for the same version
 // and give one of them to a peer, so an entry from a peer is provisional until the edge confirms
@@ -24,8 +24,8 @@ import {
   ZERO_HASH,
 } from '../../../protocol/documents/entry.ts'
 import type { LogPage } from '../../../protocol/documents/frames.ts'
-import { DocumentRoster } from '../../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../../protocol/documents/roster-slot.ts'
+import { DocumentAcl } from '../../../protocol/documents/roster.ts'
+import type { AclSlot } from '../../../protocol/documents/roster-slot.ts'
 import type { MembersView } from '../../../protocol/documents/sync-types.ts'
 import type { Storage } from '../../core/index.ts'
 import type { DocumentAccess, GroupAccess, OwningRoom } from '../access.ts'
@@ -50,7 +50,7 @@ export class Membership implements MembersView {
   readonly id: string
 
   readonly suite: Suite
-  readonly roster = new DocumentRoster()
+  readonly acl = new DocumentAcl()
   readonly signatures: EntrySignatures
   readonly room: OwningRoom | undefined
   readonly former: readonly MemberKeys[]
@@ -68,7 +68,7 @@ export class Membership implements MembersView {
   /** The content keys, indexed by epoch. */
   epochs: readonly EpochKeys[] = []
 
-  /** Called when the roster has new entries. */
+  /** Called when the ACL has new entries. */
   onChange = (): void => {}
 
   readonly #save: Save
@@ -84,7 +84,7 @@ export class Membership implements MembersView {
   constructor(suite: Suite, access: DocumentAccess, save: Save) {
     this.id = toBase64url(access.id)
     this.suite = suite
-    this.signatures = new EntrySignatures(suite, access.id, this.roster)
+    this.signatures = new EntrySignatures(suite, access.id, this.acl)
     this.room = access.room
     this.former = access.former ?? []
     this.self = access.self
@@ -100,8 +100,8 @@ export class Membership implements MembersView {
   // ---- our role and keys ------------------------------------------------------------------------
 
   /** Our slot, while we are a member. */
-  get slot(): RosterSlot | undefined {
-    return this.roster.find(this.self.id)
+  get slot(): AclSlot | undefined {
+    return this.acl.find(this.self.id)
   }
 
   /** A group has no slot between the start of an epoch and the arrival of its next key. */
@@ -109,52 +109,52 @@ export class Membership implements MembersView {
     return this.group?.role ?? this.slot?.role
   }
 
-  /** True with a password or a group. The roster then does not list the users. */
+  /** True with a password or a group. The ACL then does not list the users. */
   get isShared(): boolean {
     // Only the creator of a password's document has the role `write`. Any other is an admin.
-    return this.group !== undefined || this.roster.slots[CREATOR_NUMBER]?.role === 'write'
+    return this.group !== undefined || this.acl.slots[CREATOR_NUMBER]?.role === 'write'
   }
 
   get keys(): EpochKeys | undefined {
-    return this.epochs[this.roster.epoch]
+    return this.epochs[this.acl.epoch]
   }
 
   /** Writers can check a live edit by its MAC, but readers need a signature. */
   get hasReaders(): boolean {
-    return this.roster.active.some(({ role }) => role === 'read')
+    return this.acl.active.some(({ role }) => role === 'read')
   }
 
   get mustRotate(): boolean {
-    const { roster, slot, former } = this
+    const { acl, slot, former } = this
     if (slot?.role !== 'admin') {
       return false
     }
 
     // A member that replaces its identity moves to a new slot, which names the one that it left.
-    const isFormerSlot = ({ number, id }: RosterSlot) =>
+    const isFormerSlot = ({ number, id }: AclSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
 
-    return roster.slots.some((other) => isFormerSlot(other) && !roster.isRotatedOut(other.number))
+    return acl.slots.some((other) => isFormerSlot(other) && !acl.isRotatedOut(other.number))
   }
 
   get lacksEnvelope(): boolean {
     // Until we have a slot of our own, we read with that of our invitation or a former identity.
     const ownKeys = [this.self, this.invitation, ...this.former]
     const location = ownKeys
-      .map((keys) => keys && this.roster.find(keys.id))
+      .map((keys) => keys && this.acl.find(keys.id))
       .find(Boolean)?.envelope
 
-    return location !== undefined && this.roster.envelopeAt(location) === undefined
+    return location !== undefined && this.acl.envelopeAt(location) === undefined
   }
 
-  /** Decrypts our content keys, unless the roster has no newer ones than before. */
+  /** Decrypts our content keys, unless the ACL has no newer ones than before. */
   async #openKeys(): Promise<void> {
     // Unlike `this.slot`, this finds our latest slot even if it has ended.
-    const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
+    const slot = this.acl.slots.findLast(({ id }) => equalBytes(id, this.self.id))
     const slotAndEpoch = `${slot?.number} ${slot?.envelope?.epoch}`
 
     if (slot !== undefined && slotAndEpoch !== this.#decryptedFor && !this.lacksEnvelope) {
-      this.epochs = await openEpochs(this.suite, this.roster, slot, this.self)
+      this.epochs = await openEpochs(this.suite, this.acl, slot, this.self)
       this.#decryptedFor = slotAndEpoch
     }
   }
@@ -181,14 +181,14 @@ export class Membership implements MembersView {
     body: Uint8Array,
     { schema = 0, signer = this.self, envelopes = [] }: SignOptions = {},
   ): Promise<LogEntry> {
-    const { roster } = this
-    const { version } = roster
+    const { acl } = this
+    const { version } = acl
     const isEdit = kind === 'edit' || kind === 'largeEdit'
-    const previous = isEdit ? this.#lastEditHash : roster.hashAt(version)
+    const previous = isEdit ? this.#lastEditHash : acl.hashAt(version)
 
-    // The signer of `create` is not in the roster yet. Any other entry by a non-member gets the
+    // The signer of `create` is not in the ACL yet. Any other entry by a non-member gets the
     // creator's number too, and everyone refuses it, because it lacks an active member's signature.
-    const slotNumber = roster.find(signer.id)?.number ?? CREATOR_NUMBER
+    const slotNumber = acl.find(signer.id)?.number ?? CREATOR_NUMBER
 
     const fields = { kind, schema, version, signer: slotNumber, previous, body }
     const entry = await this.signatures.sign(signer.key, fields, envelopes)
@@ -199,12 +199,12 @@ export class Membership implements MembersView {
     return entry
   }
 
-  // ---- following the roster ---------------------------------------------------------------------
+  // ---- following the ACL ------------------------------------------------------------------------
 
-  /** Loads the stored roster, or creates the document if there is none and `creation` is set. */
+  /** Loads the stored ACL, or creates the document if there is none and `creation` is set. */
   async load(storage: Storage, creation: DocumentAccess['creation']): Promise<void> {
-    const { roster } = this
-    const stored = await storage.list(`${FOLDERS.roster}${this.id}/`)
+    const { acl } = this
+    const stored = await storage.list(`${FOLDERS.acl}${this.id}/`)
     const confirmedHash = stored.find(([key]) => key === this.#confirmedKey)?.[1] ?? ZERO_HASH
 
     // Their signatures were verified when they arrived. An entry that `dropUnconfirmed` has left in
@@ -213,16 +213,16 @@ export class Membership implements MembersView {
     for (const entry of await Promise.all(
       encoded.map(([, bytes]) => this.signatures.parse(bytes)),
     )) {
-      const change = roster.planChange(entry)
+      const change = acl.planChange(entry)
       if (change !== undefined) {
-        roster.apply(entry, change)
+        acl.apply(entry, change)
       }
     }
 
     this.#confirmedVersion =
-      1 + roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
+      1 + acl.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
 
-    if (roster.version > 0 || creation === undefined) {
+    if (acl.version > 0 || creation === undefined) {
       return this.#openKeys()
     }
 
@@ -232,24 +232,24 @@ export class Membership implements MembersView {
     await this.add([encodeLogEntry(await this.sign('create', body))])
   }
 
-  /** Catches up with the roster of a page from the edge. */
+  /** Catches up with the ACL of a page from the edge. */
   async readPage(page: LogPage): Promise<'complete' | 'incomplete' | 'conflict'> {
-    const { roster } = this
-    if (!(await this.add(page.roster))) {
+    const { acl } = this
+    if (!(await this.add(page.acl))) {
       return 'conflict'
     }
-    if (page.rosterVersion > roster.version) {
+    if (page.aclVersion > acl.version) {
       return 'incomplete'
     }
 
-    // The same hash at the edge's version proves that both rosters have the same entries.
-    if (!equalBytes(roster.hashAt(page.rosterVersion), page.rosterHash)) {
+    // The same hash at the edge's version proves that both ACLs have the same entries.
+    if (!equalBytes(acl.hashAt(page.aclVersion), page.aclHash)) {
       return 'conflict'
     }
 
-    if (page.rosterVersion > this.#confirmedVersion) {
-      this.#confirmedVersion = page.rosterVersion
-      this.#save(this.#confirmedKey, page.rosterHash.slice())
+    if (page.aclVersion > this.#confirmedVersion) {
+      this.#confirmedVersion = page.aclVersion
+      this.#save(this.#confirmedKey, page.aclHash.slice())
     }
 
     return 'complete'
@@ -260,30 +260,30 @@ export class Membership implements MembersView {
    * allowed, or conflicts with one that we already have.
    */
   async add(encoded: readonly Uint8Array[], isAllowed?: (entry: LogEntry) => boolean) {
-    const versionBefore = this.roster.version
+    const versionBefore = this.acl.version
 
     try {
       return await this.#addEntries(encoded, isAllowed)
     } finally {
       // Even after a failure, the entries before the bad one have been applied.
       await this.#openKeys()
-      if (this.roster.version > versionBefore) {
+      if (this.acl.version > versionBefore) {
         this.onChange()
       }
     }
   }
 
   async #addEntries(encoded: readonly Uint8Array[], isAllowed?: (entry: LogEntry) => boolean) {
-    const { roster, signatures } = this
+    const { acl, signatures } = this
     const entries = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
 
     // An entry states the version that it builds on, and so creates the next one.
-    const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
+    const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, acl.hashAt(version + 1))
 
     // An entry that we have may now come with envelopes that we lack.
     for (const entry of entries.filter(isKnown)) {
       if (await signatures.suppliesMissingEnvelopes(entry)) {
-        this.#saveEntries([roster.setEnvelopes(entry.version, entry.envelopes)])
+        this.#saveEntries([acl.setEnvelopes(entry.version, entry.envelopes)])
       }
     }
 
@@ -294,7 +294,7 @@ export class Membership implements MembersView {
           return false
         }
 
-        this.#saveEntries(roster.apply(entry, change))
+        this.#saveEntries(acl.apply(entry, change))
       }
     }
 
@@ -303,21 +303,21 @@ export class Membership implements MembersView {
 
   #saveEntries(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
-      this.#save(`${FOLDERS.roster}${this.id}/${entry.version}`, encodeLogEntry(entry).slice())
+      this.#save(`${FOLDERS.acl}${this.id}/${entry.version}`, encodeLogEntry(entry).slice())
     }
   }
 
   get #confirmedKey(): string {
-    return `${FOLDERS.roster}${this.id}/confirmed`
+    return `${FOLDERS.acl}${this.id}/confirmed`
   }
 
   get isConfirmed(): boolean {
-    return this.#confirmedVersion >= this.roster.version
+    return this.#confirmedVersion >= this.acl.version
   }
 
   /** Returns true if there were any. Their stored copies are overwritten by the edge's entries. */
   dropUnconfirmed(): boolean {
-    return this.roster.rewind(this.#confirmedVersion)
+    return this.acl.rewind(this.#confirmedVersion)
   }
 }
 

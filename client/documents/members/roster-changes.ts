@@ -1,4 +1,4 @@
-// Builds and signs the entries that change a document's roster. Each method resolves to the next
+// Builds and signs the entries that change a document's ACL. Each method resolves to the next
 // entry of its change, or to undefined once nothing is left to change. A change can take several
 // entries, so the caller appends each one at the edge, reads it back, and calls the method again.
 
@@ -16,8 +16,8 @@ import {
   type MemberRecord,
 } from '../../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../../protocol/documents/limits.ts'
-import type { DocumentRoster } from '../../../protocol/documents/roster.ts'
-import { invitationExpiresAtMs, type RosterSlot } from '../../../protocol/documents/roster-slot.ts'
+import type { DocumentAcl } from '../../../protocol/documents/roster.ts'
+import { invitationExpiresAtMs, type AclSlot } from '../../../protocol/documents/roster-slot.ts'
 import type { LogRow } from '../../../protocol/documents/sync-types.ts'
 import { wallClockMs } from '../../core/index.ts'
 import { beginBody, type Membership } from './membership.ts'
@@ -30,26 +30,26 @@ const RETAINED_ENTRIES_MAX = 8_192
 
 /** The public keys of an identity that an admin adds. */
 export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
-  /** The identity's signature over its encryption key. Keys from the roster need none. */
+  /** The identity's signature over its encryption key. Keys from the ACL need none. */
   readonly signature?: Uint8Array
 }
 
-export class RosterChanges {
+export class AclChanges {
   readonly #me: Membership
-  readonly #roster: DocumentRoster
+  readonly #acl: DocumentAcl
   readonly #listRetainableRows: () => readonly LogRow[]
 
   /** `listRetainableRows` returns the entries of the log that may stay valid after a removal. */
   constructor(me: Membership, listRetainableRows: () => readonly LogRow[]) {
     this.#me = me
-    this.#roster = me.roster
+    this.#acl = me.acl
     this.#listRetainableRows = listRetainableRows
   }
 
   // ---- granting access --------------------------------------------------------------------------
 
   async invite(guest: MemberKeys, role: DocumentRole): Promise<LogEntry | undefined> {
-    if (this.#roster.slots.some(({ id }) => equalBytes(id, guest.id))) {
+    if (this.#acl.slots.some(({ id }) => equalBytes(id, guest.id))) {
       return undefined
     }
 
@@ -77,8 +77,8 @@ export class RosterChanges {
     const epochKeys = this.#requireAdminKeys()
 
     // An id's *successors* are the keys that have replaced it.
-    const currentSlots = this.#roster.findWithSuccessors(identity.id)
-    const previousSlots = previousIds.flatMap((id) => this.#roster.findWithSuccessors(id))
+    const currentSlots = this.#acl.findWithSuccessors(identity.id)
+    const previousSlots = previousIds.flatMap((id) => this.#acl.findWithSuccessors(id))
 
     const slotToCorrect = currentSlots.find((slot) => slot.role !== role)
     const slotToDemote = previousSlots.find((slot) => isLowerRole(role, slot.role))
@@ -103,7 +103,7 @@ export class RosterChanges {
 
     // A member's record has the hash of the secret with which it opens the socket. We do not know a
     // new member's, so the edge admits it by its peer id. We fill the field with random bytes,
-    // because the roster refuses a hash that another member already has.
+    // because the ACL refuses a hash that another member already has.
     const record = { ...identity, accessHash: this.#me.suite.random(SIZES.hash) }
     const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
@@ -113,7 +113,7 @@ export class RosterChanges {
   }
 
   /** To change a role, we add the member again with the public keys from its slot. */
-  async #changeRole(slot: RosterSlot, role: DocumentRole, epochKeys: EpochKeys) {
+  async #changeRole(slot: AclSlot, role: DocumentRole, epochKeys: EpochKeys) {
     if (slot === this.#me.slot) {
       throw new WaypostError('not-allowed', 'an admin cannot change their own role', {
         hint: 'Ask another admin to make this change.',
@@ -127,7 +127,7 @@ export class RosterChanges {
 
   /** In a room's document, all users with the same role share one slot, called a group. */
   async addGroup(groupKeys: MemberKeys, role: GroupRole): Promise<LogEntry | undefined> {
-    if (this.#roster.find(groupKeys.id) !== undefined) {
+    if (this.#acl.find(groupKeys.id) !== undefined) {
       return undefined
     }
 
@@ -141,10 +141,10 @@ export class RosterChanges {
 
   // ---- joining and leaving ----------------------------------------------------------------------
 
-  /** Uses this client's invitation, if it has one that is still in the roster. */
+  /** Uses this client's invitation, if it has one that is still in the ACL. */
   async join(): Promise<LogEntry | undefined> {
-    const { invitation, roster, slot } = this.#me
-    const offered = invitation && roster.find(invitation.id)
+    const { invitation, acl, slot } = this.#me
+    const offered = invitation && acl.find(invitation.id)
     if (invitation === undefined || offered === undefined) {
       return undefined
     }
@@ -162,9 +162,9 @@ export class RosterChanges {
    * lower role leaves first.
    */
   async takeOver(): Promise<LogEntry | undefined> {
-    const { roster, slot, self, former } = this.#me
-    const formerKeys = former.find(({ id }) => roster.find(id) !== undefined)
-    const formerSlot = formerKeys && roster.find(formerKeys.id)
+    const { acl, slot, self, former } = this.#me
+    const formerKeys = former.find(({ id }) => acl.find(id) !== undefined)
+    const formerSlot = formerKeys && acl.find(formerKeys.id)
     if (formerKeys === undefined || formerSlot === undefined) {
       return undefined
     }
@@ -181,10 +181,10 @@ export class RosterChanges {
    * Builds the entry that replaces an invitation or a former identity with this client, which
    * inherits its role and keys.
    */
-  async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
-    const { roster, self, signatures } = this.#me
-    const epochs = await openEpochs(this.#me.suite, roster, slot, signer)
-    const epochKeys = epochs[roster.epoch]
+  async #takePlace(kind: 'join' | 'replace', slot: AclSlot, signer: MemberKeys) {
+    const { acl, self, signatures } = this.#me
+    const epochs = await openEpochs(this.#me.suite, acl, slot, signer)
+    const epochKeys = epochs[acl.epoch]
 
     // The slot's keys have not arrived, or do not decrypt. We cannot take its place without them.
     if (epochKeys === undefined) {
@@ -199,12 +199,12 @@ export class RosterChanges {
   }
 
   async leave(): Promise<LogEntry | undefined> {
-    const { slot, roster } = this.#me
+    const { slot, acl } = this.#me
     if (slot === undefined) {
       return undefined
     }
 
-    const hasOtherAdmin = roster.members.some((other) => other !== slot && other.role === 'admin')
+    const hasOtherAdmin = acl.members.some((other) => other !== slot && other.role === 'admin')
     if (!hasOtherAdmin) {
       throw new WaypostError('not-allowed', 'the last admin cannot leave', {
         hint: 'Invite another admin first, or delete the document with `delete()`.',
@@ -227,32 +227,32 @@ export class RosterChanges {
 
   /** An admin rotates the keys once a member has left, been demoted or replaced its key. */
   async rotateIfDue(): Promise<LogEntry | undefined> {
-    const isDue = this.#roster.needsNewKeys && this.#me.slot?.role === 'admin'
+    const isDue = this.#acl.needsNewKeys && this.#me.slot?.role === 'admin'
     return isDue ? this.#rotate([]) : undefined
   }
 
   /** Removes a member or an invitation, one slot at a time, and rotates the keys. */
   async remove(id: Uint8Array): Promise<LogEntry | undefined> {
-    const [nextSlot] = this.#roster.findWithSuccessors(id)
+    const [nextSlot] = this.#acl.findWithSuccessors(id)
     return nextSlot === undefined ? undefined : this.#rotate([nextSlot])
   }
 
   async removeGroups(): Promise<LogEntry | undefined> {
-    const groups = this.#roster.active.filter(({ isGroup }) => isGroup)
+    const groups = this.#acl.active.filter(({ isGroup }) => isGroup)
     return groups.length > 0 ? this.#rotate(groups) : undefined
   }
 
   /** Every rotation is an entry of the kind `remove`, even if it removes nobody. */
-  async #rotate(slotsToRemove: readonly RosterSlot[]): Promise<LogEntry> {
-    const { suite, roster } = this.#me
+  async #rotate(slotsToRemove: readonly AclSlot[]): Promise<LogEntry> {
+    const { suite, acl } = this.#me
     const oldKeys = this.#requireAdminKeys()
     const stayingSlots = this.#findStayingSlots(slotsToRemove)
-    const endingSlots = roster.active.filter((slot) => !stayingSlots.includes(slot))
+    const endingSlots = acl.active.filter((slot) => !stayingSlots.includes(slot))
 
     // A removal voids all entries of the departing members, except those whose hashes it lists. An
     // earlier rotation has already listed the entries of those who had left by then.
     const isDeparting = (signer: number) =>
-      !stayingSlots.some(({ number }) => number === signer) && !roster.isRotatedOut(signer)
+      !stayingSlots.some(({ number }) => number === signer) && !acl.isRotatedOut(signer)
     const retainedHashes = this.#listRetainableRows()
       .filter(({ source }) => isDeparting(source.signer))
       .slice(0, RETAINED_ENTRIES_MAX)
@@ -281,8 +281,8 @@ export class RosterChanges {
    * Returns the slots that get the new keys. An invitation stays only if it has not expired and the
    * admin who created it stays too, because that admin knows the invitation's keys.
    */
-  #findStayingSlots(slotsToRemove: readonly RosterSlot[]): RosterSlot[] {
-    const others = this.#roster.active.filter((slot) => !slotsToRemove.includes(slot))
+  #findStayingSlots(slotsToRemove: readonly AclSlot[]): AclSlot[] {
+    const others = this.#acl.active.filter((slot) => !slotsToRemove.includes(slot))
     const isStayingMember = (slotNumber: number) =>
       others.some(({ number, invitation }) => number === slotNumber && invitation === undefined)
 
@@ -305,11 +305,11 @@ export class RosterChanges {
   }
 
   get #lastHash(): Uint8Array {
-    return this.#roster.hashAt(this.#roster.version)
+    return this.#acl.hashAt(this.#acl.version)
   }
 
   #checkCapacity(): void {
-    if (this.#roster.active.length < DOCUMENT_MEMBERS_MAX) {
+    if (this.#acl.active.length < DOCUMENT_MEMBERS_MAX) {
       return
     }
 

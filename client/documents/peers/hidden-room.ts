@@ -65,20 +65,20 @@ export async function joinHiddenRoom(
 
     // The meeting ignores requests for a link from those for whom this resolves to false.
     accept: async (peer): Promise<boolean> => {
-      // Pages that are still being read may change the roster, and the peer may leave meanwhile.
+      // Pages that are still being read may change the ACL, and the peer may leave meanwhile.
       await replica.idle()
       if (!meeting.has(peer)) {
         return false
       }
 
-      // A new member can arrive before the entry that adds it, so we report everybody. The roster
+      // A new member can arrive before the entry that adds it, so we report everybody. The ACL
       // is checked for each message anyway.
       const { id, connectionId } = peer
       peers.set(connectionId, peer)
       departed.delete(connectionId)
       setPresent(peer, true)
 
-      const isMember = replica.members.roster.find(parsePeerId(id)) !== undefined
+      const isMember = replica.members.acl.find(parsePeerId(id)) !== undefined
       if (isMember) {
         members.set(connectionId, { id, connectionId })
       }

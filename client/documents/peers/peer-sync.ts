@@ -2,7 +2,7 @@
 // in this way. Linked members do so only while at least one of them is cut off from the edge.
 //
 // Two peers greet each other with their Yjs state vectors, send each other what is missing, and
-// then forward every new update. Each message also carries the roster entries that its receiver
+// then forward every new update. Each message also carries the ACL entries that its receiver
 // lacks. All documents share the client's links, so a message starts with its document's *tag*.
 //
 // A peer may be a modified client, so we enforce the same rules as the edge. A link proves only its
@@ -59,8 +59,8 @@ export interface SyncPeer {
   /** The peer's last greeting, which shows that it has the document open. */
   greeting?: Pick<Greeting, 'isOffline'>
 
-  /** How many roster entries the peer has reported, or we have sent it since. */
-  rosterVersion: number
+  /** How many ACL entries the peer has reported, or we have sent it since. */
+  aclVersion: number
 
   /** True if the peer has missed a message, because its link's queue was full. */
   hasGap?: boolean
@@ -78,7 +78,7 @@ interface SealedMessage {
   readonly kind: 'update' | 'presence'
   readonly epoch: number
 
-  /** The roster entries that the receiver lacks. It may need them to obtain the keys. */
+  /** The ACL entries that the receiver lacks. It may need them to obtain the keys. */
   readonly roster: Uint8Array[]
 
   readonly sealed: Uint8Array
@@ -180,7 +180,7 @@ export class PeerSync {
   }
 
   #add(kind: SyncPeer['kind'], endpoint: Endpoint): SyncPeer {
-    const peer = { kind, endpoint, id: parsePeerId(endpoint.id), rosterVersion: 0 }
+    const peer = { kind, endpoint, id: parsePeerId(endpoint.id), aclVersion: 0 }
     this.#peers.set(endpoint.connectionId, peer)
 
     if (this.replica.live.isCutOff || kind === 'tab') {
@@ -264,7 +264,7 @@ export class PeerSync {
     this.replica.live.presence.forgetRoute(connectionId)
   }
 
-  /** Call this when the roster changes. A removed member's link stays, but its presence must go. */
+  /** Call this when the ACL changes. A removed member's link stays, but its presence must go. */
   hideExcludedPeers(): void {
     for (const peer of this.#peers.values()) {
       if (!this.#maySyncWith(peer)) {
@@ -285,7 +285,7 @@ export class PeerSync {
       return inRoom.access?.denied ?? NOTHING_DENIED
     }
 
-    // Without logins, the roster is the only protection that a document without a room needs.
+    // Without logins, the ACL is the only protection that a document without a room needs.
     const needsRoom = kind === 'peer' && (members.room !== undefined || host.edge.checksAccess)
     return needsRoom ? undefined : NOTHING_DENIED
   }
@@ -299,25 +299,25 @@ export class PeerSync {
   #maySyncWith(peer: SyncPeer): boolean {
     const { status, members } = this.replica
 
-    // A roster that conflicts with the edge's may list members that have been removed.
-    const isSuspended = status.hasRosterConflict && peer.kind === 'peer'
+    // An ACL that conflicts with the edge's may list members that have been removed.
+    const isSuspended = status.hasAclConflict && peer.kind === 'peer'
     if (isSuspended || this.#findDeniedRights(peer) === undefined) {
       return false
     }
 
-    // If the roster lists no users, the keys that a peer encrypts with prove its access.
+    // If the ACL lists no users, the keys that a peer encrypts with prove its access.
     return members.isShared || this.#findListedRole(peer) !== undefined
   }
 
   /** An invitation has no role here, or its holder could take part without ever joining. */
   #findListedRole({ id }: SyncPeer): Role | undefined {
-    const { isShared, roster } = this.replica.members
-    const slot = isShared ? undefined : roster.find(id)
+    const { isShared, acl } = this.replica.members
+    const slot = isShared ? undefined : acl.find(id)
 
     return slot?.invitation ? undefined : slot?.role
   }
 
-  #acceptsRosterEntry(peer: SyncPeer, entry: LogEntry): boolean {
+  #acceptsAclEntry(peer: SyncPeer, entry: LogEntry): boolean {
     // A deletion erases this device's copy, which cannot be undone. Only the edge may report one.
     if (entry.kind === 'delete') {
       return false
@@ -330,7 +330,7 @@ export class PeerSync {
     }
 
     // An invitation that has signed an entry must not have expired, unless an admin passes it on.
-    const invitation = this.replica.members.roster.signerOf(entry)?.invitation
+    const invitation = this.replica.members.acl.signerOf(entry)?.invitation
     const isFromAdmin = this.#maySyncWith(peer) && this.#findListedRole(peer) === 'admin'
 
     return (
@@ -366,7 +366,7 @@ export class PeerSync {
     const { doc, members, live } = this.replica
 
     if (this.#maySyncWith(peer)) {
-      const { version } = members.roster
+      const { version } = members.acl
       this.#send(peer, {
         kind,
         version,
@@ -394,7 +394,7 @@ export class PeerSync {
   }
 
   /**
-   * The roster does not say whether one of a group's users may write, so the encryption itself has
+   * The ACL does not say whether one of a group's users may write, so the encryption itself has
    * to prove that, as it does for live edits.
    */
   #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
@@ -410,17 +410,17 @@ export class PeerSync {
   }
 
   async #sendSealed(peer: SyncPeer, kind: SealedMessage['kind'], seal: Seal): Promise<void> {
-    const { keys, roster } = this.replica.members
-    const { epoch } = roster
+    const { keys, acl } = this.replica.members
+    const { epoch } = acl
     if (keys === undefined || !this.#maySyncWith(peer)) {
       return
     }
 
     const sealed = await seal(keys)
-    const missingEntries = roster.entries.slice(peer.rosterVersion).map(encodeLogEntry)
+    const missingEntries = acl.entries.slice(peer.aclVersion).map(encodeLogEntry)
 
     this.#send(peer, { kind, epoch, sealed, roster: missingEntries })
-    peer.rosterVersion = Math.max(peer.rosterVersion, roster.version)
+    peer.aclVersion = Math.max(peer.aclVersion, acl.version)
   }
 
   #send(peer: SyncPeer, message: Greeting | SealedMessage): void {
@@ -488,14 +488,14 @@ export class PeerSync {
   ): Promise<void> {
     const { doc, local, live, status } = this.replica
     peer.greeting = { isOffline }
-    peer.rosterVersion = version
+    peer.aclVersion = version
 
     if (kind === 'hello') {
       this.#greet(peer, 'answer')
     }
 
     // The Y.Doc may have edits that we must keep to ourselves. We send even an empty update,
-    // because it carries the roster entries that the peer lacks.
+    // because it carries the ACL entries that the peer lacks.
     const hasOnlyLoggedEdits = local.copy.pending.size === 0
     const mayShare = !local.hasDiverged && (hasOnlyLoggedEdits || status.writeAccess === 'allowed')
     await this.#sendUpdate(peer, mayShare ? encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE)
@@ -508,14 +508,15 @@ export class PeerSync {
     live.announce()
   }
 
-  async #open(peer: SyncPeer, { kind, epoch, roster, sealed }: SealedMessage): Promise<void> {
+  async #open(peer: SyncPeer, message: SealedMessage): Promise<void> {
+    const { kind, epoch, roster: entries, sealed } = message
     const { replica } = this
     const { members, live, host } = replica
 
-    if (roster.length > 0) {
-      const isAllowed = (entry: LogEntry) => this.#acceptsRosterEntry(peer, entry)
+    if (entries.length > 0) {
+      const isAllowed = (entry: LogEntry) => this.#acceptsAclEntry(peer, entry)
       await replica.runAlone(
-        async () => replica.status.hasRosterConflict || members.add(roster, isAllowed),
+        async () => replica.status.hasAclConflict || members.add(entries, isAllowed),
       )
     }
 
@@ -570,9 +571,9 @@ function isWellFormed(message: Greeting | SealedMessage): boolean {
     return Number.isInteger(message.version) && typeof message.isOffline === 'boolean'
   }
 
-  const { kind, epoch, roster, sealed } = message
+  const { kind, epoch, roster: entries, sealed } = message
   const isKnownKind = kind === 'update' || kind === 'presence'
-  const areAllBytes = [sealed, ...roster].every((value) => value instanceof Uint8Array)
+  const areAllBytes = [sealed, ...entries].every((value) => value instanceof Uint8Array)
 
-  return isKnownKind && Number.isInteger(epoch) && Array.isArray(roster) && areAllBytes
+  return isKnownKind && Number.isInteger(epoch) && Array.isArray(entries) && areAllBytes
 }

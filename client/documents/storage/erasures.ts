@@ -17,11 +17,11 @@ export async function hasErased(host: FeatureHost, id: string): Promise<boolean>
   return mark !== undefined && !(await hasCopy(host, id))
 }
 
-/** Resolves to true if this device has stored the document's roster, or unsent edits or files. */
+/** Resolves to true if this device has stored the document's ACL, or unsent edits or files. */
 export async function hasCopy({ storage, waypost }: FeatureHost, id: string): Promise<boolean> {
   const first = { limit: 1 }
   const found = await Promise.all([
-    storage.list(`${FOLDERS.roster}${id}/`, first),
+    storage.list(`${FOLDERS.acl}${id}/`, first),
     storage.list(`${FOLDERS.pending}${id}/`, first),
     getFeatureHost(waypost, 'attachments').storage.list(queueFolder(id), first),
   ])
@@ -61,7 +61,7 @@ async function erase(replica: Replica, { keepsWork }: { keepsWork: boolean }): P
     await (await replica.loadFiles()).deleteAll()
   }
 
-  const folders = [FOLDERS.log, FOLDERS.roster, ...(keepsWork ? [] : [FOLDERS.pending])]
+  const folders = [FOLDERS.log, FOLDERS.acl, ...(keepsWork ? [] : [FOLDERS.pending])]
   const entries = await storage.listTogether(folders.map((folder) => `${folder}${id}/`))
   const shortcuts = (await storage.list(FOLDERS.shortcut)).filter(([, to]) =>
     equalBytes(to, utf8(id)),
@@ -82,8 +82,8 @@ export async function deleteUnusedLogs(storage: Storage, isInUse: (id: string) =
   const idsWithUnsentEdits = await listIds(FOLDERS.pending)
   let hasDeleted = false
 
-  // Every stored document has a roster.
-  for (const id of await listIds(FOLDERS.roster)) {
+  // Every stored document has an ACL.
+  for (const id of await listIds(FOLDERS.acl)) {
     if (!idsWithUnsentEdits.has(id) && !isInUse(id)) {
       const rows = await storage.list(`${FOLDERS.log}${id}/rows/`)
       hasDeleted ||= rows.length > 0

@@ -23,7 +23,7 @@ const BY_DOCUMENT_ID = {
   pending: UNSENT_EDITS_FOLDER,
 
   /** The entries by their index, and under `confirmed` the hash of the newest confirmed one. */
-  roster: 'roster/',
+  acl: 'roster/',
 
   /** Notes that wait to be merged into the catalogue, such as that the document was opened. */
   opened: 'opened/',

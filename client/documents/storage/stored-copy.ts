@@ -345,7 +345,7 @@ export class StoredCopy {
     return this.#role === LOST_ROLE
   }
 
-  /** With this, a page knows its role before it has loaded the code that reads the roster. */
+  /** With this, a page knows its role before it has loaded the code that reads the ACL. */
   saveRole(role: Role | undefined): void {
     const value = role ?? (this.#role && LOST_ROLE)
     if (value !== undefined && value !== this.#role) {

@@ -1,12 +1,12 @@
 // The backend's client of a room's document, of which it is the creator and the only admin. It
-// reads and appends the log, and changes the roster. protocol/documents/README.md defines the
+// reads and appends the log, and changes the ACL. protocol/documents/README.md defines the
 // terms.
 //
 // It never lets Yjs parse what others have written, because a malicious writer can make that take
 // minutes, and the backend serves every room. The caller of `read` does that (../documents.ts).
 //
 // Calls run one after another. Each first reads the pages that have arrived, and starts over if the
-// connection ends. All keys are derived from the backend's identity and from the roster, so any
+// connection ends. All keys are derived from the backend's identity and from the ACL, so any
 // step can be repeated after a crash.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
@@ -52,7 +52,7 @@ import {
   type Upload,
 } from '../../documents/log/connection.ts'
 import { Membership } from '../../documents/members/membership.ts'
-import { RosterChanges } from '../../documents/members/roster-changes.ts'
+import { AclChanges } from '../../documents/members/roster-changes.ts'
 import { FOLDERS } from '../../documents/storage/keys.ts'
 import { mergeInHalves } from '../../documents/yjs.ts'
 
@@ -72,7 +72,7 @@ const DELETED_COUNT_FOLDER = 'roomSuccessor/'
 export interface RoomEpoch {
   /** The id of the document, which is the same in every epoch. */
   readonly id: string
-  /** The hash of the roster entry that began the epoch. Clients know the epoch by this name. */
+  /** The hash of the ACL entry that began the epoch. Clients know the epoch by this name. */
   readonly generation: string
   /** The roles that have a group in this epoch. */
   readonly roles: readonly GroupRole[]
@@ -97,11 +97,11 @@ export class RoomLog {
   readonly #host: FeatureHost
   readonly #purpose: Purpose
   readonly #members: Membership
-  readonly #changes: RosterChanges
+  readonly #changes: AclChanges
   readonly #calls = new SerialQueue()
   readonly #lifetime = new AbortController()
 
-  /** The roster's entries that are not stored yet. With them, we repair an edge that loses data. */
+  /** The ACL's entries that are not stored yet. With them, we repair an edge that loses data. */
   readonly #unsaved = new Map<string, Uint8Array>()
 
   #rows: LogRow[] = []
@@ -180,7 +180,7 @@ export class RoomLog {
 
     // We cannot recognise harmful entries, so a rotation retains all. Each device skips them
     // itself.
-    this.#changes = new RosterChanges(this.#members, () => this.#rows)
+    this.#changes = new AclChanges(this.#members, () => this.#rows)
   }
 
   /** True once the log is closed, which it also is when it has read the document's deletion. */
@@ -198,10 +198,10 @@ export class RoomLog {
   /** Resolves to everything that the edge has stored, and to its request for a checkpoint. */
   read(): Promise<DocumentLog> {
     return this.#callAfterRoundTrip('readDocument', () => {
-      const { roster } = this.#members
+      const { acl } = this.#members
 
       // A rotation may have voided entries after we had read them.
-      const updates = this.#rows.map((row) => (roster.isVoid(row.source) ? NO_BYTES : row.update))
+      const updates = this.#rows.map((row) => (acl.isVoid(row.source) ? NO_BYTES : row.update))
 
       const base = this.#requestedBase
       this.#requestedBase = undefined
@@ -209,8 +209,8 @@ export class RoomLog {
         return { updates }
       }
 
-      const rosterVersion = roster.version
-      return { updates, checkpointRequest: { base, position: this.#position, rosterVersion } }
+      const aclVersion = acl.version
+      return { updates, checkpointRequest: { base, position: this.#position, aclVersion } }
     })
   }
 
@@ -270,14 +270,14 @@ export class RoomLog {
   }
 
   /**
-   * Makes one attempt to upload a checkpoint that the caller has built. It is dropped if the roster
+   * Makes one attempt to upload a checkpoint that the caller has built. It is dropped if the ACL
    * has changed since the request, because a rotation may have voided some of the edits in it.
    */
   async compact(request: CheckpointRequest, update: Uint8Array): Promise<void> {
-    const { base, position, rosterVersion } = request
+    const { base, position, aclVersion } = request
 
     await this.#call('compactDocument', async (connection) => {
-      if (rosterVersion === this.#members.roster.version && this.#mayReplaceCheckpoint(base)) {
+      if (aclVersion === this.#members.acl.version && this.#mayReplaceCheckpoint(base)) {
         const upload = await connection.sealCheckpoint(update, position, SCHEMA)
         this.#checkpointUpload = upload && this.#uploadCheckpoint(connection, upload)
       }
@@ -307,18 +307,18 @@ export class RoomLog {
     return { seq, digest }
   }
 
-  // ---- the roster -------------------------------------------------------------------------------
+  // ---- the ACL ----------------------------------------------------------------------------------
 
   /**
    * An epoch is named by a hash rather than by its number. The hash covers the document's id and
    * the random keys of the epoch, so no seed is used twice, even after a restore from a backup.
    */
   get epoch(): RoomEpoch {
-    const { id, roster } = this.#members
+    const { id, acl } = this.#members
 
     // The first epoch begins with the entry that creates the document, which is version 1.
-    const generation = toBase64url(roster.hashAt(Math.max(1, roster.epochSince)))
-    const roles = roster.active.flatMap(({ role }) => (role === 'admin' ? [] : [role]))
+    const generation = toBase64url(acl.hashAt(Math.max(1, acl.epochSince)))
+    const roles = acl.active.flatMap(({ role }) => (role === 'admin' ? [] : [role]))
 
     return { id, generation, roles }
   }
@@ -326,7 +326,7 @@ export class RoomLog {
   addGroup(role: GroupRole): Promise<void> {
     const { waypost, suite } = this.#host
 
-    return this.#changeRoster("creating a room's key", async () => {
+    return this.#changeAcl("creating a room's key", async () => {
       const seed = await groupSeed(waypost, this.epoch, role)
       return this.#changes.addGroup(await memberKeys(suite, seed), role)
     })
@@ -334,16 +334,16 @@ export class RoomLog {
 
   /** Removes all groups, which starts an epoch whose keys only the backend has. */
   rotate(): Promise<void> {
-    return this.#changeRoster("rotating a room's keys", () => this.#changes.removeGroups())
+    return this.#changeAcl("rotating a room's keys", () => this.#changes.removeGroups())
   }
 
   /** Like every call, this ends with the error `deleted` once it has read the deletion. */
   delete(): Promise<void> {
-    return this.#changeRoster('deleteDocument', () => this.#changes.delete())
+    return this.#changeAcl('deleteDocument', () => this.#changes.delete())
   }
 
-  /** Appends the entries that `build` returns, until the edge's roster leaves nothing to change. */
-  #changeRoster(what: string, build: () => Promise<LogEntry | undefined>): Promise<void> {
+  /** Appends the entries that `build` returns, until the edge's ACL leaves nothing to change. */
+  #changeAcl(what: string, build: () => Promise<LogEntry | undefined>): Promise<void> {
     return this.#call(what, async (firstConnection, signal) => {
       let connection = firstConnection
 
@@ -488,11 +488,11 @@ export class RoomLog {
     this.#unread = []
   }
 
-  #readRequest(rosterVersion = this.#members.roster.version): Uint8Array {
+  #readRequest(aclVersion = this.#members.acl.version): Uint8Array {
     const { accessKey } = this.#members.self
     const checkpointSeq = this.#checkpointSeq
 
-    return encodeReadFrame({ ...this.#position, accessKey, rosterVersion, checkpointSeq })
+    return encodeReadFrame({ ...this.#position, accessKey, aclVersion, checkpointSeq })
   }
 
   async #readFrames(connection: LogConnection): Promise<void> {
@@ -522,7 +522,7 @@ export class RoomLog {
   /** Resolves to the request for the next page, unless the edge will send that by itself. */
   async #readPage(connection: LogConnection, page: LogPage): Promise<Uint8Array | undefined> {
     const members = this.#members
-    const { roster } = members
+    const { acl } = members
 
     const progress = await members.readPage(page)
     if (progress === 'conflict') {
@@ -531,7 +531,7 @@ export class RoomLog {
     if (progress === 'incomplete') {
       return this.#readRequest()
     }
-    if (roster.isDeleted) {
+    if (acl.isDeleted) {
       return this.#handleDeletion(connection, page)
     }
 
@@ -541,12 +541,12 @@ export class RoomLog {
     }
 
     // An entry can travel without its envelopes. If the edge has some that we lack, we read again.
-    const hasSameEntries = page.rosterVersion === roster.version
-    if (hasSameEntries && page.envelopesCompleteUpTo > roster.envelopesCompleteUpTo) {
-      return this.#readRequest(roster.envelopesCompleteUpTo)
+    const hasSameEntries = page.aclVersion === acl.version
+    if (hasSameEntries && page.envelopesCompleteUpTo > acl.envelopesCompleteUpTo) {
+      return this.#readRequest(acl.envelopesCompleteUpTo)
     }
     if (members.lacksEnvelope) {
-      throw new WaypostError('unverified', "the edge sent the roster without the server's keys", {
+      throw new WaypostError('unverified', "the edge sent the ACL without the server's keys", {
         hint: 'They come back when a member who has them opens the document.',
       })
     }
@@ -556,14 +556,14 @@ export class RoomLog {
       return this.#readRequest()
     }
 
-    // The edge answers whatever we add to its roster with another page.
+    // The edge answers whatever we add to its ACL with another page.
     if (!hasSameEntries) {
-      await this.#uploadRoster(connection, page.rosterVersion)
+      await this.#uploadAcl(connection, page.aclVersion)
       return undefined
     }
 
-    const withoutEnvelopesAtEdge = roster.entries[page.envelopesCompleteUpTo]
-    if (withoutEnvelopesAtEdge && roster.envelopesCompleteUpTo > page.envelopesCompleteUpTo) {
+    const withoutEnvelopesAtEdge = acl.entries[page.envelopesCompleteUpTo]
+    if (withoutEnvelopesAtEdge && acl.envelopesCompleteUpTo > page.envelopesCompleteUpTo) {
       await connection.append({ entry: withoutEnvelopesAtEdge })
     }
 
@@ -590,19 +590,19 @@ export class RoomLog {
 
   /** The edge cannot know our key if the document is new, or if it has lost data. */
   async #handleDenial(connection: LogConnection, edgeVersion: number): Promise<Uint8Array> {
-    if (edgeVersion >= this.#members.roster.version) {
+    if (edgeVersion >= this.#members.acl.version) {
       throw new WaypostError('not-allowed', "the edge denies the server's key for this document")
     }
 
-    await this.#uploadRoster(connection, edgeVersion)
+    await this.#uploadAcl(connection, edgeVersion)
     return this.#readRequest()
   }
 
-  async #uploadRoster(connection: LogConnection, edgeVersion: number): Promise<void> {
-    for (const run of splitIntoRuns(this.#members.roster.entries.slice(edgeVersion))) {
+  async #uploadAcl(connection: LogConnection, edgeVersion: number): Promise<void> {
+    for (const run of splitIntoRuns(this.#members.acl.entries.slice(edgeVersion))) {
       const result = await connection.appendRun(run)
 
-      // Someone else has appended to the roster in the meantime.
+      // Someone else has appended to the ACL in the meantime.
       if (result === 'stale') {
         return
       }
@@ -613,7 +613,7 @@ export class RoomLog {
   }
 
   /**
-   * Undoes the deletion if we are here for that. Otherwise it erases our roster, and ends the log.
+   * Undoes the deletion if we are here for that. Otherwise it erases our ACL, and ends the log.
    */
   async #handleDeletion(connection: LogConnection, page: LogPage): Promise<Uint8Array> {
     if (this.#purpose === 'undelete' && !page.isDeletionFinal) {
@@ -626,7 +626,7 @@ export class RoomLog {
     }
 
     const { storage } = this.#host
-    const stored = await storage.list(`${FOLDERS.roster}${this.#members.id}/`)
+    const stored = await storage.list(`${FOLDERS.acl}${this.#members.id}/`)
     await storage.commit(new Map(stored.map(([key]) => [key, undefined])))
 
     const error = problemError('deleted')
@@ -636,7 +636,7 @@ export class RoomLog {
   }
 }
 
-/** After `stale`, the log or the roster has changed, and the edge has sent us a page about that. */
+/** After `stale`, the log or the ACL has changed, and the edge has sent us a page about that. */
 function isStoredOrStale(result: Answer): boolean {
   return result === 'ok' || result === 'stale'
 }

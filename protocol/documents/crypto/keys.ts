@@ -8,8 +8,8 @@ import { NO_BYTES } from '../../core/base/units.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
 import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { type DocumentRole, KEY_ENVELOPE_BYTES, ROLES } from '../entry.ts'
-import type { DocumentRoster } from '../roster.ts'
-import type { RosterSlot } from '../roster-slot.ts'
+import type { DocumentAcl } from '../roster.ts'
+import type { AclSlot } from '../roster-slot.ts'
 import { joinLiveFrame, splitLiveFrame, WriteKeyProofs } from './live-edits.ts'
 import { deriveDocumentKey, deriveSealingKeys, type MemberKeys } from './member-keys.ts'
 
@@ -37,7 +37,7 @@ interface Recipient {
 
 /**
  * Returns the HPKE context that binds an envelope to its recipient and the recipient's role. The
- * hash of the preceding roster entry also binds it to one document and epoch.
+ * hash of the preceding ACL entry also binds it to one document and epoch.
  */
 function envelopeContext({ id, role }: Recipient, previousEntryHash: Uint8Array) {
   const roleCode = Uint8Array.of(ROLES.indexOf(role))
@@ -143,7 +143,7 @@ export class EpochKeys {
   }
 
   /**
-   * Encrypts the keys for a member, in the roster entry that follows the one with this hash. If the
+   * Encrypts the keys for a member, in the ACL entry that follows the one with this hash. If the
    * member's public key is invalid, the result is all zeros rather than an error, so that such a
    * member cannot prevent the key rotation that removes someone else.
    */
@@ -171,13 +171,13 @@ export class EpochKeys {
  */
 export async function openEpochs(
   suite: Suite,
-  roster: DocumentRoster,
-  slot: RosterSlot,
+  acl: DocumentAcl,
+  slot: AclSlot,
   member: MemberKeys,
 ): Promise<EpochKeys[]> {
   const epochs: EpochKeys[] = []
   const newestEpoch = slot.envelope?.epoch ?? 0
-  let secret = await openSecret(suite, roster, slot, member)
+  let secret = await openSecret(suite, acl, slot, member)
 
   for (let epoch = newestEpoch; secret !== undefined; epoch--) {
     // Only the newest secret comes from an envelope. The earlier ones are read keys alone.
@@ -186,7 +186,7 @@ export async function openEpochs(
     epochs[epoch] = keys
 
     // The first epoch has no previous key, which ends the loop.
-    const sealedKey = roster.epochs[epoch]?.previousKey
+    const sealedKey = acl.epochs[epoch]?.previousKey
     secret = sealedKey && (await keys.open('previous key', sealedKey))
   }
 
@@ -196,8 +196,8 @@ export async function openEpochs(
 /** Opens the slot's envelope. The creator has none at first, and derives the keys instead. */
 async function openSecret(
   suite: Suite,
-  roster: DocumentRoster,
-  slot: RosterSlot,
+  acl: DocumentAcl,
+  slot: AclSlot,
   member: MemberKeys,
 ) {
   const { envelope, sealingKey } = slot
@@ -207,7 +207,7 @@ async function openSecret(
     return concat(await Promise.all([readKey, writeKey]))
   }
 
-  const sealed = roster.envelopeAt(envelope)
+  const sealed = acl.envelopeAt(envelope)
   if (sealed === undefined) {
     return undefined
   }
@@ -222,7 +222,7 @@ async function openSecret(
     return undefined
   }
 
-  // `hashAt(n)` is the hash of the last of the roster's first n entries.
-  const previousEntryHash = roster.hashAt(envelope.entryIndex)
+  // `hashAt(n)` is the hash of the last of the ACL's first n entries.
+  const previousEntryHash = acl.hashAt(envelope.entryIndex)
   return hpke.open(suite, keyPair, sealed, envelopeContext(slot, previousEntryHash))
 }

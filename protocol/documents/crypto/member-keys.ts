@@ -62,7 +62,7 @@ export async function deriveSealingKeys(suite: Suite, { seed }: MemberKeys): Pro
   return suite.kem.keyPair(sealingSeed)
 }
 
-/** Returns the public part of a member's keys, as the roster lists it. */
+/** Returns the public part of a member's keys, as the ACL lists it. */
 export async function memberRecord(suite: Suite, member: MemberKeys): Promise<MemberRecord> {
   return {
     id: member.id,

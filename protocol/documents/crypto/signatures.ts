@@ -1,4 +1,4 @@
-// Hashes, signs and verifies the entries of one document: both its roster entries, and the edits
+// Hashes, signs and verifies the entries of one document: both its ACL entries, and the edits
 // and checkpoints in its log. The client and the edge use the same checks. roster.ts decides what a
 // signer is allowed to do, and this file checks that the signer really signed it.
 //
@@ -22,8 +22,8 @@ import {
   type MemberRecord,
   parseLogEntry,
 } from '../entry.ts'
-import type { DocumentRoster } from '../roster.ts'
-import type { EnvelopeLocation, RosterChange } from '../roster-slot.ts'
+import type { DocumentAcl } from '../roster.ts'
+import type { EnvelopeLocation, AclChange } from '../roster-slot.ts'
 import { documentId } from './document-id.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
@@ -35,7 +35,7 @@ const takeOverContext = (kind: TakeOverKind) => utf8(`waypost/1 document ${kind}
 
 /**
  * Returns what the new member signs. `claim` is its member record and the hash of its envelope. The
- * other fields bind that to one position in the roster, and to the slot that it takes over.
+ * other fields bind that to one position in the ACL, and to the slot that it takes over.
  */
 function takeOverMessage(previousEntryHash: Uint8Array, oldSlot: number, claim: Uint8Array) {
   return new Writer().bytes(previousEntryHash).u16(oldSlot).bytes(claim).done()
@@ -44,14 +44,14 @@ function takeOverMessage(previousEntryHash: Uint8Array, oldSlot: number, claim: 
 export class EntrySignatures {
   readonly #suite: PlatformSuite
   readonly #id: Uint8Array
-  readonly #roster: DocumentRoster
+  readonly #acl: DocumentAcl
   /** The entries of the runs whose signature we have verified. */
   readonly #entriesOfVerifiedRuns = new WeakSet<LogEntry>()
 
-  constructor(suite: PlatformSuite, id: Uint8Array, roster: DocumentRoster) {
+  constructor(suite: PlatformSuite, id: Uint8Array, acl: DocumentAcl) {
     this.#suite = suite
     this.#id = id
-    this.#roster = roster
+    this.#acl = acl
   }
 
   /**
@@ -87,15 +87,15 @@ export class EntrySignatures {
    * hash is the `previous` field of a later entry by the same signer.
    */
   async verifyLogEntries(entries: readonly LogEntry[]): Promise<boolean> {
-    // Only roster entries carry envelopes.
+    // Only ACL entries carry envelopes.
     const isAllowed = (entry: LogEntry) =>
-      this.#roster.isContentByWriter(entry) && entry.envelopes.length === 0
+      this.#acl.isContentByWriter(entry) && entry.envelopes.length === 0
     if (!entries.every(isAllowed)) {
       return false
     }
 
     const checks = findUncovered(entries).map((entry) => {
-      const slot = this.#roster.signerOf(entry)
+      const slot = this.#acl.signerOf(entry)
       return slot !== undefined && this.#isSignedBy(slot, entry)
     })
 
@@ -103,7 +103,7 @@ export class EntrySignatures {
     return results.every(Boolean)
   }
 
-  // ---- roster entries ---------------------------------------------------------------------------
+  // ---- ACL entries ------------------------------------------------------------------------------
 
   /**
    * Returns the body of an entry that takes over `oldSlot`, whose key will sign the entry. The body
@@ -118,7 +118,7 @@ export class EntrySignatures {
     envelope: Uint8Array,
   ): Promise<Uint8Array> {
     const claim = concat([encodeMemberRecord(record), await this.#suite.hash.sha256(envelope)])
-    const message = takeOverMessage(this.#roster.hashAt(this.#roster.version), oldSlot, claim)
+    const message = takeOverMessage(this.#acl.hashAt(this.#acl.version), oldSlot, claim)
 
     return concat([claim, await key.sign(takeOverContext(kind), message)])
   }
@@ -130,8 +130,8 @@ export class EntrySignatures {
   async verifyChange(
     entry: LogEntry,
     run: readonly LogEntry[] = [entry],
-  ): Promise<RosterChange | undefined> {
-    const change = this.#roster.planChange(entry)
+  ): Promise<AclChange | undefined> {
+    const change = this.#acl.planChange(entry)
     if (change === undefined) {
       return undefined
     }
@@ -167,9 +167,9 @@ export class EntrySignatures {
       return entry.signature.length === 0 && isCoveredBy(entry, next)
     })
 
-    // The signer of a `create` entry is not in the roster yet, so we take its key from the entry.
+    // The signer of a `create` entry is not in the ACL yet, so we take its key from the entry.
     const signer =
-      first.kind === 'create' ? this.#roster.planChange(first)?.added : this.#roster.signerOf(first)
+      first.kind === 'create' ? this.#acl.planChange(first)?.added : this.#acl.signerOf(first)
 
     if (!isEachCovered || signer === undefined || !(await this.#isSignedBy(signer, last))) {
       return false
@@ -187,15 +187,15 @@ export class EntrySignatures {
    * of the entry supplies the right ones.
    */
   suppliesMissingEnvelopes(entry: LogEntry): Promise<boolean> {
-    // A roster entry's `version` counts the entries before it, so it is also the entry's index.
-    const missing = this.#roster.missingEnvelopes.filter(
+    // An ACL entry's `version` counts the entries before it, so it is also the entry's index.
+    const missing = this.#acl.missingEnvelopes.filter(
       ({ entryIndex }) => entryIndex === entry.version,
     )
     return this.#matchesEnvelopes(entry, missing)
   }
 
   /**
-   * Resolves to true if the entry carries exactly the expected envelopes. The roster knows each one
+   * Resolves to true if the entry carries exactly the expected envelopes. The ACL knows each one
    * by its location, which has the signed hash of all of that entry's envelopes together.
    */
   async #matchesEnvelopes(
@@ -211,12 +211,12 @@ export class EntrySignatures {
   }
 
   /**
-   * Resolves to true if the keys of the slot that the entry adds, if any, belong to the peer id that
-   * is listed with them. Otherwise its signer could list keys of its own under someone else's id.
+   * Resolves to true if the keys of the slot that the entry adds, if any, belong to the peer id
+   * that is listed with them. Otherwise its signer could list its own keys under someone else's id.
    */
   async #isNewSlotGenuine(
     entry: EntryFields,
-    { added, salt = NO_BYTES, proof: memberSignature = NO_BYTES }: RosterChange,
+    { added, salt = NO_BYTES, proof: memberSignature = NO_BYTES }: AclChange,
   ): Promise<boolean> {
     if (added === undefined) {
       return true
@@ -257,15 +257,16 @@ export class EntrySignatures {
   }
 
   /**
-   * Resolves to true if the member has signed its sealing key, now or for an earlier slot. Otherwise
-   * an admin could list a key of its own, and would still get every new key after its removal. An
-   * invitation does not count as an earlier slot, because nobody but the admin vouches for its keys.
+   * Resolves to true if the member has signed its sealing key, now or for an earlier slot.
+   * Otherwise an admin could list a key of its own, and would still get every new key after its
+   * removal. An invitation does not count as an earlier slot, because nobody but the admin vouches
+   * for its keys.
    */
   async #ownsSealingKey(
     { id, signingKey, sealingKey }: MemberRecord,
     signature: Uint8Array,
   ): Promise<boolean> {
-    const isKnown = this.#roster.slots.some(
+    const isKnown = this.#acl.slots.some(
       (slot) =>
         !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
     )
@@ -296,6 +297,6 @@ function findUncovered(entries: readonly LogEntry[]): LogEntry[] {
 }
 
 /** An entry has an envelope for the slot that it adds, or for each slot if it changes the keys. */
-function expectedEnvelopes({ added, rotation }: RosterChange): EnvelopeLocation[] {
+function expectedEnvelopes({ added, rotation }: AclChange): EnvelopeLocation[] {
   return added?.envelope ? [added.envelope] : [...(rotation?.envelopes.values() ?? [])]
 }

@@ -9,7 +9,7 @@ import { randomBytes } from 'node:crypto'
 import * as Y from 'yjs'
 import { derive, documentId, join, memberOf, passwordSeed, sha256, uint } from './crypto.ts'
 import { NETWORK, openSocket } from './socket.ts'
-import { KIND, Roster, verifiedUpdates } from './verify.ts'
+import { KIND, Acl, verifiedUpdates } from './verify.ts'
 
 export async function downloadByPassword(edge: string, room: string, password: string) {
   const seed = passwordSeed(NETWORK, room, password)
@@ -29,15 +29,15 @@ export async function downloadByUrl(edge: string, link: string) {
   ]
 
   using invited = await openSocket(edge, id, invitation)
-  const before = await invited.readRoster()
-  const { slots, length, removals } = new Roster(before)
+  const before = await invited.readAcl()
+  const { slots, length, removals } = new Acl(before)
   const slot = slots.findIndex((each) => each.id.equals(invitation.id))
   const { envelope, role = 0, from = 0 } = slots[slot] ?? {}
 
   // Each removal after the invitation has given it a new envelope.
-  const issuedIn = before.roster[Math.max(from, removals.at(-1)?.index ?? 0)]
+  const issuedIn = before.acl[Math.max(from, removals.at(-1)?.index ?? 0)]
   const keys = invitation.openEnvelope(envelope as Buffer, issuedIn?.previous as Buffer, role)
-  const previous = before.roster.at(-1)?.hash as Buffer
+  const previous = before.acl.at(-1)?.hash as Buffer
   const ownEnvelope = member.envelopeOf(keys, previous, role)
   const claim = join(member.record, sha256(ownEnvelope))
   const proof = member.sign('waypost/1 document join', join(previous, uint(2, slot), claim))
@@ -66,11 +66,11 @@ if (import.meta.main) {
   const doc = new Y.Doc()
   Y.applyUpdate(doc, Y.mergeUpdates(verifiedUpdates(stored, readKey)))
 
-  const { roster, checkpoint, log } = stored
+  const { acl, checkpoint, log } = stored
   const body = doc.getText('body').toString()
   console.log(
     JSON.stringify({
-      roster: roster.length,
+      acl: acl.length,
       hasCheckpoint: checkpoint !== undefined,
       edits: log.length,
       body,

@@ -92,17 +92,17 @@ class PageReader {
   readonly #accessKey: Buffer
 
   constructor(id: Buffer, { accessKey }: Member) {
-    this.stored = { id, roster: [], log: [], blobs: new Map() }
+    this.stored = { id, acl: [], log: [], blobs: new Map() }
     this.#accessKey = accessKey
   }
 
   /** Returns the frame that requests the next page. */
   request() {
     const position = [uint(4, this.base), uint(4, this.#seq), this.#digest]
-    return frame(FRAME.read, 0, this.#accessKey, uint(2, this.stored.roster.length), ...position)
+    return frame(FRAME.read, 0, this.#accessKey, uint(2, this.stored.acl.length), ...position)
   }
 
-  add(page: ReturnType<typeof fieldsOf>): { isLast: boolean; hasRoster: boolean } {
+  add(page: ReturnType<typeof fieldsOf>): { isLast: boolean; hasAcl: boolean } {
     const { stored } = this
     const flags = page.number(1)
     const version = page.number(2)
@@ -110,7 +110,7 @@ class PageReader {
 
     const after = page.number(4)
     const entries = () => page.list(() => parseEntry(stored.id, page.take(page.number(4))))
-    stored.roster.push(...entries())
+    stored.acl.push(...entries())
 
     const encodedCheckpoint = page.take(page.number(4))
     const log = entries()
@@ -131,7 +131,7 @@ class PageReader {
     }
 
     stored.log.push(...log)
-    return { isLast: (flags & FLAG.last) !== 0, hasRoster: stored.roster.length >= version }
+    return { isLast: (flags & FLAG.last) !== 0, hasAcl: stored.acl.length >= version }
   }
 
   #restartFrom(checkpoint: Entry): void {
@@ -170,8 +170,8 @@ export async function openSocket(edge: string, id: Buffer, member: Member, room?
   }
 
   return {
-    async readRoster(): Promise<StoredDocument> {
-      while (!(await readPage()).hasRoster) {
+    async readAcl(): Promise<StoredDocument> {
+      while (!(await readPage()).hasAcl) {
         socket.send(reader.request())
       }
 

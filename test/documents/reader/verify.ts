@@ -53,7 +53,7 @@ export type Entry = ReturnType<typeof parseEntry>
 
 export interface StoredDocument {
   readonly id: Buffer
-  readonly roster: Entry[]
+  readonly acl: Entry[]
   checkpoint?: Entry
   log: Entry[]
   /** The blobs, keyed by their hex-encoded hash. */
@@ -61,7 +61,7 @@ export interface StoredDocument {
 }
 
 /**
- * `from` and `until` are the indexes of the roster entries that added and removed this member or
+ * `from` and `until` are the indexes of the ACL entries that added and removed this member or
  * invitation.
  */
 interface Slot {
@@ -90,7 +90,7 @@ const hasSigned = ({ key }: Slot, { hash, signature }: Entry) =>
 const needsAdmin = ({ kind }: Pick<Entry, 'kind'>) =>
   [KIND.invite, KIND.remove, KIND.add].includes(kind)
 
-export class Roster {
+export class Acl {
   readonly slots: Slot[] = []
   readonly removals: {
     readonly index: number
@@ -99,17 +99,17 @@ export class Roster {
   }[] = []
   readonly length: number
 
-  constructor({ id, roster }: StoredDocument) {
-    this.length = roster.length
-    for (const [index, entry] of roster.entries()) {
-      const previous = roster[index - 1]?.hash ?? zeros(32)
+  constructor({ id, acl }: StoredDocument) {
+    this.length = acl.length
+    for (const [index, entry] of acl.entries()) {
+      const previous = acl[index - 1]?.hash ?? zeros(32)
       check(
         entry.version === index && entry.previous.equals(previous),
-        `roster entry ${index} is out of order`,
+        `acl entry ${index} is out of order`,
       )
       check(
         (entry.kind === KIND.create) === (index === 0),
-        'the roster must begin with its only `create`',
+        'the ACL must begin with its only `create`',
       )
 
       if (index === 0) {
@@ -119,12 +119,12 @@ export class Roster {
       const signer = this.signerOf({ ...entry, version: index || 1 })
 
       // The next round of this loop checks the entry that covers this one.
-      const next = roster[index + 1]
+      const next = acl[index + 1]
       const isCovered =
         entry.signature.length === 0 &&
         next?.signer === entry.signer &&
         [entry, next].every(needsAdmin)
-      check(isCovered || hasSigned(signer, entry), `roster entry ${index} has a wrong signature`)
+      check(isCovered || hasSigned(signer, entry), `acl entry ${index} has a wrong signature`)
 
       if (index > 0) {
         this.#change(entry, signer)
@@ -136,7 +136,7 @@ export class Roster {
     const slot = this.slots[signer]
     const isThere =
       slot !== undefined && version <= this.length && slot.from < version && version <= slot.until
-    check(isThere, `slot ${signer} is not in version ${version} of the roster`)
+    check(isThere, `slot ${signer} is not in version ${version} of the acl`)
 
     return slot
   }
@@ -157,7 +157,7 @@ export class Roster {
   #create(id: Buffer, { body }: Entry): void {
     const { number, take } = fieldsOf(body)
     const creator = this.#add(0, number(1), take(RECORD_BYTES))
-    check(documentId(creator.id, take(32)).equals(id), 'the roster belongs to another document')
+    check(documentId(creator.id, take(32)).equals(id), 'the ACL belongs to another document')
   }
 
   #add(from: number, role: number, record: Buffer, isInvitation = false): Slot {
@@ -246,8 +246,8 @@ export class Roster {
   }
 }
 
-function checkCheckpoint(roster: Roster, entry: Entry): void {
-  const signer = roster.signerOf(entry)
+function checkCheckpoint(acl: Acl, entry: Entry): void {
+  const signer = acl.signerOf(entry)
   const isByWriter = signer.role !== ROLE.read && !signer.isInvitation
   check(entry.kind === KIND.checkpoint && isByWriter, 'the checkpoint was not signed by a writer')
   check(hasSigned(signer, entry), 'the checkpoint has a wrong signature')
@@ -256,12 +256,12 @@ function checkCheckpoint(roster: Roster, entry: Entry): void {
 /**
  * Checks the log backwards, because a signature also covers the earlier entries from the same tab.
  */
-function checkLog(roster: Roster, log: Entry[]): void {
+function checkLog(acl: Acl, log: Entry[]): void {
   const covered = new Set<string>()
   const later = new Set<string>()
 
   for (const entry of log.toReversed()) {
-    const signer = roster.signerOf(entry)
+    const signer = acl.signerOf(entry)
     const [hash, previous] = [entry.hash.toString('hex'), entry.previous.toString('hex')]
     check(
       entry.kind <= KIND.largeEdit && signer.role !== ROLE.read && !signer.isInvitation,
@@ -282,16 +282,16 @@ function checkLog(roster: Roster, log: Entry[]): void {
  * epoch.
  */
 export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Uint8Array[] {
-  const roster = new Roster(stored)
+  const acl = new Acl(stored)
   const { checkpoint } = stored
   if (checkpoint !== undefined) {
-    checkCheckpoint(roster, checkpoint)
+    checkCheckpoint(acl, checkpoint)
   }
 
-  checkLog(roster, stored.log)
+  checkLog(acl, stored.log)
 
   const keys = [readKey]
-  for (const { previousKey } of roster.removals.toReversed()) {
+  for (const { previousKey } of acl.removals.toReversed()) {
     keys.unshift(unseal(keys[0] as Uint8Array, 'previous key', previousKey))
   }
 
@@ -302,14 +302,14 @@ export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Ui
       entry.kind === KIND.edit || (sealed && sha256(sealed).equals(entry.body.subarray(0, 32)))
     check(sealed && isIntact, 'a blob has a wrong hash')
 
-    if (roster.isVoid(entry)) {
+    if (acl.isVoid(entry)) {
       return []
     }
 
     try {
       return [
         unseal(
-          keys[roster.epochOf(entry)] as Uint8Array,
+          keys[acl.epochOf(entry)] as Uint8Array,
           entry.kind === KIND.checkpoint ? 'checkpoint' : 'edit',
           sealed,
         ),

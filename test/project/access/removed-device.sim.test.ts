@@ -178,7 +178,7 @@ async function shareBoard() {
   return { board, copy, stolen }
 }
 
-it('refuses roster changes at once, while the owner can make them', async () => {
+it('refuses ACL changes at once, while the owner can make them', async () => {
   const { board, copy, stolen } = await shareBoard()
   await removePhone()
 
@@ -196,8 +196,8 @@ async function signRemoval(url: string) {
     const host = sdk.getFeatureHost(waypost, 'documents')
     const access = await sdk.deriveMemberAccess(host, sdk.parseUrl(url) as never)
     const replica = await sdk.getOpenDocuments(host.waypost).load(access)
-    const changes = await replica.loadRosterChanges()
-    const entry = await changes.remove(replica.members.roster.slots[1]?.id as Uint8Array)
+    const changes = await replica.loadAclChanges()
+    const entry = await changes.remove(replica.members.acl.slots[1]?.id as Uint8Array)
 
     return { access, entry: encodeLogEntry(entry as LogEntry) }
   })
