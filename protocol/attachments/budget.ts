@@ -26,13 +26,13 @@ export function getBudgetScale(env: {
 }
 
 /** What one address, or one user of an edge with logins, may upload in a day. */
-export const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
+const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
 /** What all clients of a network together may upload in a day. */
 export const NETWORK_UPLOADS: Amount = { rows: 7_500, bytes: 250 * MB }
 /** The part of the Free plan's 5 GB that the core's budget leaves to attachments. */
 export const ATTACHMENTS_STORED_BYTES_MAX = 1_000 * MB
 /** The part of that storage which one address or user may take. */
-export const PAYER_STORED_BYTES_MAX = 250 * MB
+const PAYER_STORED_BYTES_MAX = 250 * MB
 
 /** A payer is light until it has used this share of its own allowance, and heavy from then on. */
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1

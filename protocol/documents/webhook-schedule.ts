@@ -16,7 +16,7 @@ import { HOUR_MS, NEVER, SECOND_MS } from '../core/base/units.ts'
 import type { DocumentChange } from './crypto/webhook.ts'
 
 /** Minimum time between two calls for one document. It is also the pause after a first failure. */
-export const WEBHOOK_INTERVAL_MS = 10 * SECOND_MS
+const WEBHOOK_INTERVAL_MS = 10 * SECOND_MS
 /** Each attempt writes two rows, so a receiver that stays down costs 48 a day for each document. */
 const RETRY_MS_MAX = HOUR_MS
 

@@ -66,8 +66,8 @@ function aclAfter(bytes: Uint8Array) {
 }
 
 export const decoders: Decoders = {
-  'protocol/documents/entry.ts': { parseLogEntry },
   'protocol/documents/entry.ts': {
+    parseLogEntry,
     readBlobName: (body) => readBlobName({ body } as EntryFields),
     readLogPosition: (body) => readLogPosition({ body } as EntryFields),
     memberRecord: (bytes) => {

@@ -11,9 +11,8 @@ import {
   WRITE_MS,
 } from '../../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../../protocol/topics/relay/machine.ts'
-import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
+import type { Redirect, StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
 import type {
-  Redirect,
   RelayAttachment,
   RelayEffect,
   RelayInput,
