@@ -52,8 +52,8 @@ export type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
-export type { OwningDocument } from './requests.ts'
 export type { FileSealer } from './chunk-upload.ts'
+export type { OwningDocument } from './requests.ts'
 export { type QueuedFile, UploadQueue } from './upload-queue.ts'
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']

@@ -20,8 +20,8 @@ const RECOVERY_MS = 30_000
 
 /** What a subscriber must have released once the topic is quiet. */
 const GOSSIP: Resources = [
-  { '#mode': ['#relayDeadlines'], '#forwarder': ['#unannounced'] },
-  { '#outbox': ['#entries'], '#confirmations': ['#pending'] },
+  { '#mesh': ['#relayDeadlines', '#unannounced'] },
+  { '#outbox': ['#entries', '#unconfirmed'] },
   { '#wants': ['#wanted', '#openRequests'], '#certificates': ['#waiting', '#waitingCost'] },
 ]
 
@@ -312,7 +312,8 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
 
   for (const { machine } of topic.relays.objects.values()) {
     expectReleased(machine, [
-      { '#batcher': ['#queue'], '#calls': ['#pendingReliableCalls', '#lossNotices'] },
+      '#queue',
+      { '#calls': ['#pendingReliableCalls', '#lossNotices'] },
     ])
   }
 })
