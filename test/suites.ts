@@ -30,9 +30,9 @@ const EXPENSIVE = [
   'core/streams/schedules',
   'dag/dag.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
-  'documents/{checkpoints,hostile-members,offline-attachments,presence}.sim',
-  'documents/{room-document,schedules,typists}.sim',
-  'documents/{identity-replacement,interruptions,life-cycle}.sim',
+  'documents/access/{hostile-members,identity-replacement}.sim',
+  'documents/sync/{checkpoints,interruptions,life-cycle,presence,typists}.sim',
+  'documents/{rooms/room-document,schedules/schedules,storage/offline-attachments}.sim',
   'mail/crypto/{forgeries,implementations,secrecy}',
   'mail/delivery/{bursts,refused-puts}.sim',
   'mail-history/*.sim',
@@ -42,7 +42,7 @@ const EXPENSIVE = [
   'project/repository/{long-runs,package-folders}',
   'server/large-log',
   'sim/clients/{crowded-room,extra-connections,link-lifetime}.sim',
-  'topics/{simulation/losses.sim,simulation/topics.sim,unreliable-traffic}',
+  'topics/{simulation/losses.sim,simulation/topics.sim,machines/unreliable-traffic}',
   'users/verification.sim',
 ]
 
@@ -67,7 +67,7 @@ const STANDARD = [
 
   // Stored data must not be lost, repeated or forged.
   'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
-  'documents/recovery.client',
+  'documents/sync/recovery.client',
   'dht/{http,shard-store}.edge',
   'dht/{block-server,block-store}.client',
 
@@ -107,7 +107,7 @@ const INTEGRATION = [
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
   'core/{access,admission}/*.client',
-  'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
+  'documents/access/{evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/access/{removed-device,stale-sockets}.client',
   'project/cli/serve-bodies.build',
   'server/{hostile-callers,login,login-*,secrets}.client',
@@ -123,7 +123,7 @@ const INTEGRATION = [
   'core/identity/{identity-secret,storage,tab-lock}.client',
   'dht/{balancer,content}.client',
   'dht/mesh/departure.client',
-  'documents/{attachment-attacks,log-and-storage}.client',
+  'documents/{access/attachment-attacks,storage/log-and-storage}.client',
   'mail/delivery/{ageing,guarantees,mailbox-requests}.client',
   'topics/verification.client',
   'mail/attacks/false-answers.client',
@@ -134,7 +134,7 @@ const INTEGRATION = [
   'core/page/page-size.browser',
   'core/streams/large-files.browser',
   'core/webrtc/{relay,turn}.browser',
-  'documents/documents.browser',
+  'documents/storage/documents.browser',
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',

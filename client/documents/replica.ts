@@ -182,7 +182,7 @@ export class Replica {
 
   /** Resolves to the builder of ACL entries, which a room's document never needs. */
   readonly loadAclChanges = lazy(async () => {
-    const { AclChanges } = await loadCode(() => import('./members/roster-changes.ts'))
+    const { AclChanges } = await loadCode(() => import('./members/acl-changes.ts'))
     const { copy } = this.local
 
     // A removal does not retain entries that would damage a Y.Doc, so that new devices ignore them.

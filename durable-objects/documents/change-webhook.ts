@@ -9,13 +9,13 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
+import type { DocumentAcl } from '../../protocol/documents/acl.ts'
 import {
   type DocumentChange,
   SIGNATURE_HEADER,
   signWebhook,
 } from '../../protocol/documents/crypto/webhook.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
-import type { DocumentAcl } from '../../protocol/documents/roster.ts'
 import {
   type Change,
   type WebhookEffect,

@@ -14,6 +14,7 @@ import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { type AclChange, type AclSlot, slotKind } from '../../protocol/documents/acl-slot.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
@@ -49,11 +50,7 @@ import {
   LIVE_BYTES_MAX,
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
-import {
-  type AclChange,
-  type AclSlot,
-  slotKind,
-} from '../../protocol/documents/roster-slot.ts'
+import { isPrepaidRemoval, mayUseReserve, runCost, unpaidEnvelopeBytes } from './acl-costs.ts'
 import {
   addUploadPart,
   type KeyStatus,
@@ -63,7 +60,6 @@ import {
   takeUpload,
 } from './log-client.ts'
 import { LogStore, type Rows, storageCost, storedBytes } from './log-store.ts'
-import { isPrepaidRemoval, mayUseReserve, runCost, unpaidEnvelopeBytes } from './roster-costs.ts'
 
 /** Encryption overhead allowed for in a live frame: the nonce, tag, MAC and signature. */
 const SEAL_OVERHEAD_BYTES = 128

@@ -8,6 +8,8 @@ import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
+import { DocumentAcl } from '../../protocol/documents/acl.ts'
+import type { AclChange, AclSlot } from '../../protocol/documents/acl-slot.ts'
 import {
   afterAdminVisit,
   afterCheckpoint,
@@ -28,8 +30,6 @@ import {
 } from '../../protocol/documents/entry.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import { DocumentAcl } from '../../protocol/documents/roster.ts'
-import type { AclChange, AclSlot } from '../../protocol/documents/roster-slot.ts'
 
 /** The part of a Durable Object's synchronous key-value storage that the log uses. */
 export interface Rows {

@@ -16,8 +16,8 @@ import {
   sharePrefix,
 } from '../../protocol/documents/shares.ts'
 import { markStored } from '../core/storage-events.ts'
+import { NEW_DOCUMENT_COST } from './acl-costs.ts'
 import { WRITES_PER_ROW } from './log-store.ts'
-import { NEW_DOCUMENT_COST } from './roster-costs.ts'
 
 export class ShareList {
   readonly #ctx: DurableObjectState

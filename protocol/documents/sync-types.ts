@@ -2,12 +2,12 @@
 
 import type { WaypostError } from '../core/base/errors.ts'
 import type { Random } from '../core/base/machine-interface.ts'
+import type { DocumentAcl } from './acl.ts'
 import type { WaitingEdit } from './append-schedule.ts'
 import type { MemberKeys } from './crypto/member-keys.ts'
 import type { DocumentRole, LogEntry, LogPosition } from './entry.ts'
 import type { DocumentFrame, LogPage, RequestResult } from './frames.ts'
 import type { DocumentProblem, Refusal } from './problems.ts'
-import type { DocumentAcl } from './roster.ts'
 
 // ---- what the machine reads ---------------------------------------------------------------------
 

@@ -3,6 +3,7 @@
 
 import { parseUrl } from '../../client/documents/document-url.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
+import { DocumentAcl } from '../../protocol/documents/acl.ts'
 import {
   type EntryFields,
   type LogEntry,
@@ -21,7 +22,6 @@ import {
   parseSender,
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
-import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { SHARE } from '../../protocol/documents/shares.ts'
 import { type Decoders, ofCodec, ofText, rejectingWith, unlessEmpty } from '../support/decoder.ts'
 
@@ -87,7 +87,7 @@ export const decoders: Decoders = {
     entryList: ofCodec(ENTRY_LIST),
     versionPage: ofCodec(VERSION_PAGE),
   },
-  'protocol/documents/roster.ts': { acl: aclAfter },
+  'protocol/documents/acl.ts': { acl: aclAfter },
   'protocol/documents/shares.ts': { share: ofCodec(SHARE) },
   'client/documents/document-url.ts': {
     parseUrl: rejectingWith(

@@ -4,6 +4,8 @@
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
+import { DocumentAcl } from '../../protocol/documents/acl.ts'
+import type { AclSlot } from '../../protocol/documents/acl-slot.ts'
 import { documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import {
@@ -21,8 +23,6 @@ import {
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { DocumentAcl } from '../../protocol/documents/roster.ts'
-import type { AclSlot } from '../../protocol/documents/roster-slot.ts'
 import { fixedSuite } from '../core/crypto/golden.ts'
 
 interface SignOptions {

@@ -6,6 +6,7 @@ import type { Role, SharedDocument } from '../../client/documents/index.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
+import { DocumentAcl } from '../../protocol/documents/acl.ts'
 import { type MemberKeys, memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import {
   type EntryKind,
@@ -22,7 +23,6 @@ import {
   RESULTS,
   type RequestResult,
 } from '../../protocol/documents/frames.ts'
-import { DocumentAcl } from '../../protocol/documents/roster.ts'
 import { cheapSuite } from '../sim/cheap-suite.ts'
 import { type DocumentCopy, openCopy } from '../sim/clients/document-copy.ts'
 import { FakeResponse } from '../sim/clients/http.ts'

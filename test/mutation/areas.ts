@@ -73,15 +73,15 @@ export const AREAS: Readonly<Record<string, Area>> = {
   documents: {
     mutate: within(
       'protocol/documents',
-      'roster.ts',
-      'roster-rules.ts',
-      'roster-slot.ts',
+      'acl.ts',
+      'acl-rules.ts',
+      'acl-slot.ts',
       'crypto/keys.ts',
       'crypto/member-keys.ts',
       'crypto/password.ts',
       'crypto/signatures.ts',
     ),
-    tests: ['test/documents/{roster,signatures,epochs,keys,golden}.test.ts'],
+    tests: ['test/documents/format/*.test.ts', 'test/documents/golden.test.ts'],
   },
   hpke: {
     mutate: within('protocol/core/crypto', 'hpke.ts', 'equal-macs.ts'),
@@ -122,7 +122,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: [
       'test/core/crypto/passwords.test.ts',
       'test/core/room/golden-password.test.ts',
-      'test/topics/password.test.ts',
+      'test/topics/machines/password.test.ts',
     ],
   },
 }

@@ -1,5 +1,5 @@
 // A room's document with a real edge and its backend. The simulator covers the attacks on links, in
-// test/documents/room-document.sim.test.ts.
+// test/documents/rooms/room-document.sim.test.ts.
 
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'

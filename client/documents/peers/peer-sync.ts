@@ -18,10 +18,10 @@ import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { invitationExpiresAtMs } from '../../../protocol/documents/acl-slot.ts'
 import { type EpochKeys, presenceUse } from '../../../protocol/documents/crypto/keys.ts'
 import { deriveDocumentKey } from '../../../protocol/documents/crypto/member-keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../../protocol/documents/entry.ts'
-import { invitationExpiresAtMs } from '../../../protocol/documents/roster-slot.ts'
 import {
   type Endpoint,
   type FeatureHost,

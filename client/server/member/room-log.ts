@@ -52,7 +52,7 @@ import {
   type Upload,
 } from '../../documents/log/connection.ts'
 import { Membership } from '../../documents/members/membership.ts'
-import { AclChanges } from '../../documents/members/roster-changes.ts'
+import { AclChanges } from '../../documents/members/acl-changes.ts'
 import { FOLDERS } from '../../documents/storage/keys.ts'
 import { mergeInHalves } from '../../documents/yjs.ts'
 

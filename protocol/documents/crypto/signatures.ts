@@ -1,5 +1,5 @@
 // Hashes, signs and verifies the entries of one document: both its ACL entries, and the edits
-// and checkpoints in its log. The client and the edge use the same checks. roster.ts decides what a
+// and checkpoints in its log. The client and the edge use the same checks. ../acl.ts decides what a
 // signer is allowed to do, and this file checks that the signer really signed it.
 //
 // An entry is covered by a later entry of the same signer that contains its hash, so that one
@@ -12,6 +12,8 @@ import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import type { SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { SEALING_KEY_CONTEXT } from '../../users/published-keys.ts'
+import type { DocumentAcl } from '../acl.ts'
+import type { AclChange, EnvelopeLocation } from '../acl-slot.ts'
 import {
   type EntryFields,
   encodeEntryFields,
@@ -22,8 +24,6 @@ import {
   type MemberRecord,
   parseLogEntry,
 } from '../entry.ts'
-import type { DocumentAcl } from '../roster.ts'
-import type { EnvelopeLocation, AclChange } from '../roster-slot.ts'
 import { documentId } from './document-id.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')

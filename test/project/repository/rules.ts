@@ -156,7 +156,7 @@ const DOCUMENTS_FOR_SERVER = [
   'access.ts',
   'log/connection.ts',
   'members/membership.ts',
-  'members/roster-changes.ts',
+  'members/acl-changes.ts',
   'storage/keys.ts',
   'yjs.ts',
 ]
