@@ -5,15 +5,12 @@
 // The edge's general budget assumes that data expires. A document's attachments stay for as long as
 // the document does, so this ledger counts stored bytes until they have really been deleted. A cost
 // is an `Amount`: the database rows that are written, and the bytes that are stored.
-//
-// A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
-// to. It is identified by a number.
 
 import type { Scales } from '../core/edge/budget/limits.ts'
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
-import { chunkIndexes, sealedLength } from './layout.ts'
+import { chunkIndexes, sealedLength } from './limits.ts'
 
 const MB = 1_000_000
 
@@ -29,13 +26,13 @@ export function getBudgetScale(env: {
 }
 
 /** What one address, or one user of an edge with logins, may upload in a day. */
-export const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
+const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
 /** What all clients of a network together may upload in a day. */
 export const NETWORK_UPLOADS: Amount = { rows: 7_500, bytes: 250 * MB }
 /** The part of the Free plan's 5 GB that the core's budget leaves to attachments. */
 export const ATTACHMENTS_STORED_BYTES_MAX = 1_000 * MB
 /** The part of that storage which one address or user may take. */
-export const PAYER_STORED_BYTES_MAX = 250 * MB
+const PAYER_STORED_BYTES_MAX = 250 * MB
 
 /** A payer is light until it has used this share of its own allowance, and heavy from then on. */
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1

@@ -8,7 +8,7 @@ import type { ReadyWaypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { LOG_START } from '../../protocol/documents/entry-bodies.ts'
+import { LOG_START } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   encodeReadFrame,
@@ -42,7 +42,7 @@ export async function rawSocket(
   const read = encodeReadFrame({
     ...LOG_START,
     accessKey: self.accessKey,
-    rosterVersion: 0,
+    aclVersion: 0,
     checkpointSeq: 0,
   })
   const socket = new WebSocket(`${url.replace('http', 'ws')}/v1/documents/${path}`, [

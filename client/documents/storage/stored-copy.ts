@@ -14,7 +14,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import { isInNextEntry, type WaitingEdit } from '../../../protocol/documents/append-schedule.ts'
-import { LOG_START, type LogPosition } from '../../../protocol/documents/entry-bodies.ts'
+import { LOG_START, type LogPosition } from '../../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../../protocol/documents/limits.ts'
 import type { LogRow } from '../../../protocol/documents/sync-types.ts'
 import { BOOKKEEPING_MARK, type Storage } from '../../core/index.ts'
@@ -345,7 +345,7 @@ export class StoredCopy {
     return this.#role === LOST_ROLE
   }
 
-  /** With this, a page knows its role before it has loaded the code that reads the roster. */
+  /** With this, a page knows its role before it has loaded the code that reads the ACL. */
   saveRole(role: Role | undefined): void {
     const value = role ?? (this.#role && LOST_ROLE)
     if (value !== undefined && value !== this.#role) {
