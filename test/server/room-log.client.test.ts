@@ -158,7 +158,7 @@ it('hands out a request for a checkpoint once, and no large edit displaces its u
 
 it('repeats a rotation that an edit has overtaken, and retains that edit', async () => {
   const [server, room] = [await openClient(edge.url, withAccess({})), newRoom()]
-  const acl = await openLog(server, room, 'roster')
+  const acl = await openLog(server, room, 'acl')
   await acl.addGroup('write')
   const log = await openLog(server, room, 'content')
 
@@ -193,7 +193,7 @@ it('repeats a rotation that an edit has overtaken, and retains that edit', async
 it('reconnects, and uploads its stored ACL to an edge that has lost the document', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   const [closed, open] = [newRoom(), newRoom()]
-  const first = await openLog(waypost, closed, 'roster')
+  const first = await openLog(waypost, closed, 'acl')
   await first.addGroup('write')
   await first.rotate()
   await first.addGroup('read')
@@ -209,7 +209,7 @@ it('reconnects, and uploads its stored ACL to an edge that has lost the document
   rmSync(join(edge.objects, lost[0] ?? ''), { recursive: true })
   await edge.up()
 
-  expect((await openLog(waypost, closed, 'roster')).epoch).toEqual(first.epoch)
+  expect((await openLog(waypost, closed, 'acl')).epoch).toEqual(first.epoch)
 
   const update = fileUpdate(2)
   await log.append(update)

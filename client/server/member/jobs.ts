@@ -218,7 +218,7 @@ const getRoomKeys = oncePer(
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withAcl: (room, work) =>
         context.withSession(async ({ waypost }) => {
-          const log = await RoomLog.open(waypost, room, 'roster')
+          const log = await RoomLog.open(waypost, room, 'acl')
           return work(log).finally(() => log.close())
         }),
       // The seed is the secret that all users with this role share until the next rotation.

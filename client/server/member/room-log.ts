@@ -84,7 +84,7 @@ export type RoomAcl = Pick<RoomLog, 'epoch' | 'addGroup' | 'rotate'>
  * What a log is opened for. Except for `content`, the content is neither decrypted nor kept, so no
  * writer can make the work slow or large. `undelete` undoes a deletion while it opens the log.
  */
-type Purpose = 'content' | 'roster' | 'undelete'
+type Purpose = 'content' | 'acl' | 'undelete'
 
 type Work<Result> = (connection: LogConnection, signal: AbortSignal) => Result | Promise<Result>
 
