@@ -2,7 +2,7 @@
 // message. It returns a handle at once (core/client-handle.ts), whose client starts in these steps:
 //
 // 1. Start the downloads that the options need.
-// 2. With the option `auth`, find out who is logged in (login.ts).
+// 2. With the option `auth`, find out who is logged in (core/host/login.ts).
 // 3. Open the identity, and create the client (start-client.ts).
 //
 // Until the client exists, a temporary failure starts them afresh.
@@ -28,7 +28,7 @@ import { loadBuiltIns, startClient } from './start-client.ts'
 
 export { CLIENT_OPTIONS, LOGIN_OPTIONS } from './core/client-options.ts'
 
-const loadLogin = () => loadCode(() => import('./login.ts'))
+const loadLogin = () => loadCode(() => import('./core/host/login.ts'))
 
 /**
  * Creates a client, and returns it at once. You can open rooms and documents right away, in any
@@ -152,7 +152,7 @@ async function openClient(
 
   // A login session provides its own network and tokens.
   const { network } = login ?? settings
-  const tokens = login?.tokens ?? createTokens?.()
+  const tokens = login ?? createTokens?.()
   const connectAgain = (overrides: object) =>
     startSecondClient(handle, { ...options, ...overrides })
   const parts = await openParts(

@@ -1,14 +1,13 @@
 // Opens a client inside a Durable Object, where there is no browser storage and no network. It is
-// the counterpart of create-client.ts for the *backend*, the client that acts for the application's
-// server (server/member/). No page ever loads it.
+// the counterpart of create-client.ts for the backend (server/member/). No page ever loads it.
 
 import { utf8 } from '../protocol/core/base/bytes.ts'
 import { identityFromRoot } from '../protocol/core/identity/root-key.ts'
 import { wipeSecrets } from '../protocol/core/identity/storage/identity-record.ts'
 import type { Waypost } from './core/api.ts'
-import { disableClockWatch } from './core/base/clock-watch.ts'
-import { Failures } from './core/base/failures.ts'
+import { disableClockWatch } from './core/base/clock.ts'
 import { requireSubtle } from './core/base/platform.ts'
+import { Failures } from './core/base/status-report.ts'
 import type { WaypostClient } from './core/client.ts'
 import { ClientHandle } from './core/client-handle.ts'
 import type { LocalParts, ReplaceOption } from './core/client-parts.ts'

@@ -1,5 +1,5 @@
 // Creates a client from its parts, and opens its features. The application chooses most of those by
-// importing them. The *built-ins* follow from the client's options instead.
+// importing them. The built-ins follow from the client's options instead.
 
 import type { ClientOptions, ReadyWaypost } from './core/api.ts'
 import { setDeadline } from './core/base/deadline.ts'
@@ -7,7 +7,7 @@ import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { getClient, WaypostClient } from './core/client.ts'
 import type { ClientHandle } from './core/client-handle.ts'
 import type { ClientParts, LocalParts } from './core/client-parts.ts'
-import { loadRequestCode as loadHttpRequestCode } from './core/edge/edge-server.ts'
+import { loadRequestCode as loadHttpRequestCode } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { checkedIceServers } from './core/webrtc/ice-servers.ts'
 
@@ -37,9 +37,14 @@ const loadReports = (options: LoadOptions) =>
 export async function loadBuiltIns({ mayHaveUser, failsOver, debug }: Needs): Promise<BuiltIn[]> {
   return Promise.all([
     mayHaveUser ? loadUserChecks() : {},
-    failsOver ? loadCode(() => import('./core/host/open-failover.ts')) : {},
+    failsOver ? loadFailover() : {},
     debug ? loadDebugLog(debug) : {},
   ])
+}
+
+async function loadFailover(): Promise<BuiltIn> {
+  const { checkEdges, enableFailover } = await loadCode(() => import('./core/edge/failover.ts'))
+  return { checkEdges, open: (waypost) => enableFailover(getClient(waypost).parts.edges) }
 }
 
 async function loadDebugLog(debug: true | ((line: string) => void)): Promise<BuiltIn> {

@@ -1,4 +1,4 @@
-// Formats numbers, times and ids for display.
+// Formats numbers, times, ids and regions for display.
 
 import { count, milliseconds } from '../protocol/core/base/format.ts'
 
@@ -35,3 +35,24 @@ export function dateTime(ms: number): string {
 
 /** Shortens an id to its last characters, because all ids begin with the same multihash prefix. */
 export const shortId = (id: string): string => `…${id.slice(-6)}`
+
+/** Display names for Cloudflare's region codes. */
+const REGION_NAMES: Readonly<Record<string, string>> = {
+  wnam: 'Western North America',
+  enam: 'Eastern North America',
+  sam: 'South America',
+  weur: 'Western Europe',
+  eeur: 'Eastern Europe',
+  me: 'Middle East',
+  afr: 'Africa',
+  apac: 'Asia-Pacific',
+  oc: 'Oceania',
+  unknown: 'Unknown region',
+}
+
+/** The region codes in the order that the legend uses. */
+export const REGION_ORDER: readonly string[] = Object.keys(REGION_NAMES)
+
+export function regionName(region: string): string {
+  return REGION_NAMES[region] ?? region
+}

@@ -29,12 +29,11 @@ import {
 } from './base/handles.ts'
 import { report } from './base/listeners.ts'
 import { Channels } from './channels/channels.ts'
-import type { ApplicationSide, WaypostClient } from './client.ts'
+import { type ApplicationSide, buildStatus, type WaypostClient } from './client.ts'
 import { ClientSender } from './client-sender.ts'
 import type { FirstRequest } from './edge/login-request.ts'
 import { setBlockedAndSave } from './room/blocked-peers.ts'
 import { type OpenRoom, openRoom } from './room/open-room.ts'
-import { buildStatus } from './status.ts'
 
 /** Switches a feature on. If it returns a promise at the client's start, `ready` waits for that. */
 type OpenFeature = (waypost: ReadyWaypost) => unknown

@@ -1,20 +1,15 @@
-// What a client is made of.
-//
-// The identity is the key pair behind the client's peer id. It is *persistent* if it is stored on
-// the device, and *ephemeral* if it lasts only as long as the client.
+// What a client is made of, and how it opens the parts that need no edge.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import type { ClientOptions, ReadyWaypost } from './api.ts'
-import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
-import type { EdgeSockets } from './edge/edge-client.ts'
+import { Failures } from './base/status-report.ts'
+import type { EdgeSockets, TokenProvider } from './edge/edge-client.ts'
 import type { Edges } from './edge/edges.ts'
-import type { TokenProvider } from './edge/token-provider.ts'
 import { newIdentity } from './identity/identity.ts'
-import type { Login } from './identity/login.ts'
-import type { IdentityChoice, IdentityInUse } from './identity/open-identity.ts'
+import type { IdentityChoice, IdentityInUse, Login } from './identity/open-identity.ts'
 import { openSuite } from './identity/open-suite.ts'
 import type { Storage } from './identity/storage.ts'
 

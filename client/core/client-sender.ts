@@ -1,20 +1,30 @@
 // Sends the messages of the client's own channels, those from `waypost.channel()`. They belong to
 // no room, so every message needs the option `to`.
 //
-// With the feature `mail`, its *router* chooses how a reliable message travels. Everything else
-// goes over a *link*, the connection to one endpoint (such as a tab) of a peer in one of our rooms.
+// With the feature `mail`, its router chooses how a reliable message travels. Everything else goes
+// over the link to a peer in one of our rooms.
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { MailOptions, To, Via } from './api.ts'
-import type { Endpoint, PeerId } from './base/endpoint.ts'
-import { FEATURE_HINTS, missingFeatureError } from './base/missing-feature.ts'
-import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from './base/recipient.ts'
+import {
+  adviceForUserId,
+  belongsTo,
+  describeRecipient,
+  type Endpoint,
+  type PeerId,
+  parseRecipient,
+} from './base/endpoint.ts'
 import { NO_ROOM } from './channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
+import {
+  FEATURE_HINTS,
+  type MessageRouter,
+  missingFeatureError,
+  ROUTER_OPTIONS,
+} from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import { type MessageRouter, ROUTER_OPTIONS } from './message-router.ts'
 import type { RoomRegistry } from './room/room-registry.ts'
 import type { SenderServices } from './room/room-sender.ts'
 import type { PeerStream } from './streams/stream.ts'

@@ -1,29 +1,27 @@
 // The client that works behind the object that `createClient()` returns (client-handle.ts). It owns
-// the rooms' connections and the links to peers, passes their events on to each other, and closes
-// them in order.
-//
-// *Features* are the optional parts, such as mail and documents, and reach the client through
-// host/feature-host.ts. A *link* is the connection to one *endpoint* of a peer, such as a browser
-// tab. A room's *view* is the part of it that the application sees.
+// the rooms' connections and the links to peers, passes their events on to each other, describes
+// them in `status()`, and closes them in order.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
 import type { Lane } from '../../protocol/core/link/frames.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import type { ClientEvents, Contact, ReadyWaypost, SignOutOptions, Via } from './api.ts'
+import type { ClientEvents, Contact, ReadyWaypost, SignOutOptions, Status, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import { waitForDelays } from './base/handles.ts'
 import type { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
-import { watchNetwork, watchPageHide } from './base/page-events.ts'
+import { watchNetwork, watchPageHide } from './base/platform.ts'
+import type { ClientReport, LinkStatus } from './base/status-report.ts'
 import type { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
 import { loadStreams } from './channels/lazy-modules.ts'
-import type { ClientFeatures, Monitor } from './client-features.ts'
 import type { ClientParts } from './client-parts.ts'
 import type { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
+import type { ClientFeatures, Monitor, Tracer } from './extensions.ts'
 import { routeMessage, routeRoomMessage, routeServiceMessage } from './incoming.ts'
 import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
@@ -31,9 +29,7 @@ import type { PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room/active-room.ts'
 import type { RoomConnection } from './room/room-connection.ts'
 import { RoomRegistry } from './room/room-registry.ts'
-import { buildStatus } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
-import type { Tracer } from './tracer.ts'
 
 /** What the application holds of its client. client-handle.ts implements it. */
 export interface ApplicationSide {
@@ -342,5 +338,59 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     // That user must not inherit the data, so we do not pass the error to `release`.
     const isOtherUser = error?.code === 'identity-conflict' && Boolean(this.api.userId)
     return this.parts.release(isOtherUser ? undefined : error)
+  }
+}
+
+// ---- the status ---------------------------------------------------------------------------------
+
+/** Returns a few fields for applications, and in `report` the details for a bug report. */
+export function buildStatus(client: WaypostClient): Status {
+  const report = buildReport(client)
+  return {
+    online: client.parts.edges.isOnline,
+    error: client.parts.tokens?.loginError,
+    edge: report.edge,
+    transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
+    nat: client.features?.extensions.probes?.nat,
+    unsent: client.unsent,
+    links: report.links.map(summarizeLink),
+    report,
+  }
+}
+
+/** Fields without a value are left out. */
+function summarizeLink(link: LinkStatus): Status['links'][number] {
+  const { peer, connectionId, via, direct } = link
+  const roundTripMs = via && link.roundTripMs[via]
+
+  return {
+    peer,
+    connectionId,
+    ...(via !== undefined && { via }),
+    ...(roundTripMs !== undefined && { roundTripMs }),
+    ...('reason' in direct && { notDirect: direct.reason }),
+  }
+}
+
+function buildReport(client: WaypostClient): ClientReport {
+  const { parts, links, rooms, streams, features, drops } = client
+  const { identity, edges, network, suite } = parts
+  return {
+    version: VERSION,
+    id: identity.id,
+    edge: edges.current.url.href,
+    edges: edges.status,
+    network,
+    turn: links.direct?.servers.status,
+    rooms: [...rooms.byName.values()]
+      .filter(({ view }) => view !== undefined)
+      .map(({ status }) => status),
+    links: [...links.all.values()]
+      .filter(({ isVisible, isReachable }) => isVisible || isReachable)
+      .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),
+    ...features?.status,
+    crypto: suite.status,
+    failures: parts.failures.counts,
+    drops: drops.all(),
   }
 }

@@ -1,13 +1,86 @@
-// The points at which the core calls into optional features. The core declares a few things in its
-// public API that it does not implement itself, such as messages to offline peers.
-// A feature supplies them with `extendCore()`.
+// The interfaces through which the core calls the code that a page loads only if it needs it: the
+// optional features, and the reports to the edge. The core imports neither.
+//
+// The public API declares a few things that the core does not implement itself, such as messages to
+// offline peers. A feature supplies them with `extendCore()`.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import type { To } from './api.ts'
+import type { KnownMember, Roster } from '../../protocol/core/room/client/roster.ts'
+import type { Contact, MailOptions, MailReceipt, Receipt, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
+import type { FeatureStatus } from './base/status-report.ts'
 import type { SignOutHooks } from './identity/open-identity.ts'
-import type { MessageRouter } from './message-router.ts'
+import type { Handling } from './link/handling.ts'
+import type { PeerLink } from './link/peer-link.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
+
+/** The room that lists a member. */
+export interface ListingRoom {
+  readonly name: string
+  readonly machine: { readonly roster: Roster }
+}
+
+/** All features of one client. host/feature-registry.ts implements it. */
+export interface ClientFeatures {
+  /** What the features have plugged into the core. */
+  readonly extensions: Extensions
+  readonly status: FeatureStatus
+
+  /** Tells the features what the application sends with `waypost.channel()`. */
+  readonly onSend: SendListener
+  readonly peers: {
+    /** Passes a message to its feature. Returns false if the feature counts as absent. */
+    receive(from: Endpoint, message: Uint8Array): boolean
+    /** Handles an endpoint's notice that it has not opened the feature to which we wrote. */
+    receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void
+  }
+  /**
+   * Buffers an application's message whose sender is in none of the application's rooms. It is
+   * delivered if the sender joins one soon. Otherwise, it is rejected through `handling`.
+   */
+  holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
+  /** Called when a link has switched between direct and relayed, or has gained or lost its path. */
+  pathChanged(link: PeerLink): void
+
+  /**
+   * Takes away the member's user id and rights if its key is not that user's, and restores them
+   * once it is. Call this before trusting `member.access`.
+   */
+  verifyMember(room: ListingRoom, member: KnownMember): void
+  /** Calls `verifyMember` for the members of all rooms. */
+  verifyAllMembers(): void
+  /** Updates the application's `room.unapproved` after this member has arrived or departed. */
+  updateUnapproved(roomName: string, member: KnownMember): void
+  /** Called when the members of one of the application's rooms have changed. */
+  membersChanged(): void
+
+  /**
+   * Called when the client starts closing. `error` is set unless the application asked for that.
+   */
+  abort(error?: WaypostError): void
+  /** Resolves when all features have saved their state. */
+  close(): Promise<void>
+}
+
+/** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
+export type SendListener = (
+  channel: string,
+  message: unknown,
+  to: To | undefined,
+  sending: Promise<Receipt> & { readonly id: string },
+) => void
+
+/** Watches a client's links for its reports to the edge. host/report-source.ts implements it. */
+export interface Monitor {
+  pathChanged(link: PeerLink): void
+  /** Records the link's round-trip time and queue. `hasFailed` also counts a failed message. */
+  sampleLink(link: LinkSample, hasFailed?: boolean): void
+}
+
+export type LinkSample = Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>
+
+// ---- extension points ---------------------------------------------------------------------------
 
 /** All extension points. In each client, only one feature may supply a given one. */
 export interface Extensions
@@ -23,8 +96,8 @@ export interface Extensions
 }
 
 /**
- * The feature `users` supplies these. It remembers (*pins*) each user's key on this device. A peer
- * id is the hash of a key, so it stands for that key here.
+ * The feature `users` supplies these. A peer id is the hash of a key, so it stands for that key
+ * here.
  */
 interface UserHooks {
   /**
@@ -77,4 +150,144 @@ interface MetricsHooks {
   topicLinks?(): { peer: PeerId; direct: boolean; roundTripMs: number | undefined }[]
   /** Counts the client's votes in agreements since the last call. */
   takeConsensusCounts?(): Record<'ballots' | 'votes' | 'decisions' | 'decisionMs', number>
+}
+
+// ---- the message router -------------------------------------------------------------------------
+//
+// The core can send the messages of `waypost.channel()` only over a link. Mail's router sends them
+// through the peer's mailboxes instead, and hands back what cannot be mailed.
+
+/**
+ * Options of `send()` that the core passes on to the message router, which validates them. They
+ * need the feature `mail`.
+ */
+export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
+  'ttlMs',
+  'copyToSelf',
+  'keepForNextLogin',
+]
+
+/**
+ * Chooses how a message travels. The feature `mail` implements it, and adds mailboxes as a route.
+ */
+export interface MessageRouter {
+  /** Called by `extendCore()`, to give the router access to the client's channels. */
+  install(port: RouterPort): void
+  /**
+   * Number of undelivered messages that no call of `send()` is waiting for. `status().unsent`
+   * includes it.
+   */
+  readonly unsent: number
+  /** Returns a list in `to` without this client's own identity or user, if it names others too. */
+  withoutSelf(list: readonly To[]): readonly To[]
+  /** Sends a reliable message. The application's `send()` settles with the result. */
+  send(message: RoutedMessage): Promise<Via>
+  /** Shares a message from a link with the device's other tabs, and then calls `deliver`. */
+  receive(message: LinkedMessage, deliver: () => void): void
+  /** Called when the application adds a listener to one of the client's channels. */
+  listenerAdded(event: string): void
+  /**
+   * Reports the id of each message that has left this device, from any tab, until the signal
+   * aborts. It starts with those that have left earlier and are still in the outbox.
+   */
+  watchSent(listener: (messageId: string) => void, signal: AbortSignal): void
+  /** Stops trying to send a message of any tab, also one that was written before a reload. */
+  cancel(messageId: string): void
+}
+
+/** What the core offers to the message router. */
+export interface RouterPort {
+  /**
+   * Passes a message to one of the client's channels, after the router has received it over its own
+   * transport.
+   */
+  deliver(parties: MessageParties, data: Uint8Array, via: Via, handling: Handling): void
+  /** Returns the endpoint that a message to this recipient would reach over a link right now. */
+  findEndpoint(to: To): Endpoint | undefined
+  /**
+   * Like `findEndpoint`, but throws the error of `send()` for an invalid `to` or a closed client.
+   */
+  checkAndFindEndpoint(to: To): Endpoint | undefined
+  /** Sends a message over that link. Settles when the link has delivered it or given up. */
+  sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
+  /** Returns the names of the channels that have a listener for this event. */
+  channelsWithListener(event: 'message' | 'receipt'): string[]
+  emitReceipt(receipt: MailReceipt, channel: string): void
+  /**
+   * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
+   * other tabs. Rejects if the read fails, so that the router can try again later.
+   */
+  isBlocked(peer: PeerId): Promise<boolean>
+}
+
+export interface MessageParties {
+  readonly from: Contact
+  /** Set on a copy of a message that our own identity has sent to this recipient. */
+  readonly to?: Contact
+}
+
+/** An outgoing message that the router is to deliver. */
+export interface RoutedMessage {
+  readonly to: To
+  readonly channel: string
+  readonly id: Uint8Array
+  readonly data: Uint8Array
+  readonly options: MailOptions
+}
+
+/** An incoming message that has arrived over a link. */
+export interface LinkedMessage {
+  readonly from: Contact
+  readonly id: Uint8Array
+  readonly data: Uint8Array
+  readonly via: Via
+}
+
+// ---- tracing ------------------------------------------------------------------------------------
+//
+// The core and the features record spans for the edge's trace collector through this interface,
+// which ../monitoring/ implements. A span is the part of one message or task that happens on this
+// client.
+
+export interface Tracer {
+  /** Returns the function that ends the span, or undefined if the span is not sampled. */
+  start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined
+  /**
+   * Records the whole span of a message. `route` is a promise if we send the message, and otherwise
+   * the route by which it has arrived.
+   */
+  traceMessage(message: TracedMessage, bytes: number, route: Promise<Via> | Via): void
+}
+
+export interface SpanStart {
+  readonly type: 'message' | 'request' | 'topic message' | 'task'
+  /** 16 random bytes that all ends know. They become the id of the trace. */
+  readonly id: Uint8Array
+  readonly bytes: number
+  readonly isSender: boolean
+}
+
+/** A successful span ends with the route that its data has taken, or as `done` if it names none. */
+export type SpanOutcome = 'failed' | 'done' | 'direct' | 'relay'
+
+interface TracedMessage {
+  readonly kind: 'message' | 'request'
+  readonly channel: string
+  readonly id: Uint8Array
+}
+
+// ---- features that the application has not switched on ------------------------------------------
+
+/** How to switch on each feature that another part's API can need. */
+export const FEATURE_HINTS = {
+  mail: "Call `openMail(waypost)`, from 'waypost/mail'.",
+  peerExchange: "Call `enablePeerExchange(waypost)`, from 'waypost/experimental/network'.",
+}
+
+export type FeatureName = keyof typeof FEATURE_HINTS
+
+/** `what` is the subject of the message, such as 'send: ttlMs'. */
+export function missingFeatureError(what: string, feature: FeatureName): WaypostError {
+  const message = `${what} needs the feature ${feature}`
+  return new WaypostError('unsupported', message, { hint: FEATURE_HINTS[feature] })
 }

@@ -26,7 +26,7 @@ import {
   readMessage,
   rejectAndCount,
 } from './channels/messages.ts'
-import type { ClientFeatures } from './client-features.ts'
+import type { ClientFeatures } from './extensions.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ClientServices } from './room/client-services.ts'
@@ -41,8 +41,8 @@ interface Receivers extends ClientServices {
 }
 
 /**
- * Routes a message of the application, or a *datagram*, which is a message that is never resent. A
- * link does not tell whose datagram it is, so those of features arrive here too.
+ * Routes a message of the application, or a datagram. A link does not tell whose datagram it is,
+ * so those of features arrive here too.
  */
 export function routeMessage(
   client: Receivers,
@@ -53,7 +53,7 @@ export function routeMessage(
 ): void {
   const isFeatureDatagram = bytes[0] === SERVICE_FEATURE
   if (isFeatureDatagram) {
-    client.features?.receive(from, bytes)
+    client.features?.peers.receive(from, bytes)
     return handling.finish()
   }
 
@@ -110,7 +110,6 @@ export function isForClientChannel(message: ReceivedMessage): boolean {
 }
 
 function routeToRoom(client: Receivers, message: ReceivedMessage): void {
-  // A *view* is the application's side of a room that it has joined.
   const view = client.rooms.views.get(message.room)
   if (view === undefined) {
     // It is we who are not in this room, so the drop must not count as the sender's `not-a-member`.
@@ -156,13 +155,13 @@ export function routeServiceMessage(
 
   switch (bytes[0]) {
     case SERVICE_FEATURE:
-      return void client.features?.receive(from, bytes)
+      return void client.features?.peers.receive(from, bytes)
 
     case SERVICE_FEATURE_EXPECTED:
       return deliverOrReportAbsence(client, from, bytes.subarray(1))
 
     case SERVICE_FEATURE_ABSENT:
-      return client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
+      return client.features?.peers.receiveAbsenceNotice(from, bytes.subarray(1))
 
     case SERVICE_EXTRA_SIGNAL:
       return client.streams?.receiveSignal(from, bytes.subarray(1))
@@ -174,7 +173,7 @@ export function routeServiceMessage(
 
 /** Passes a message to its feature. Unless that will answer, we notify the waiting sender. */
 function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint8Array): void {
-  const isPresent = client.features?.receive(from, message)
+  const isPresent = client.features?.peers.receive(from, message)
   if (!isPresent) {
     from
       .send('service', encodeAbsenceNotice(message), { share: 'live' })

@@ -55,11 +55,9 @@ export type { Endpoint } from './base/endpoint.ts'
 export type { WaypostStream } from './streams/stream.ts'
 
 // Peers: streams to them, and the rooms in which to find them.
-export { perPeer } from './host/per-peer.ts'
+export { perPeer } from './host/feature-peers.ts'
 export { openStream } from './host/open-stream.ts'
-export type { Meeting } from './host/meeting.ts'
-export type { SelectiveMeeting } from './host/selective-meeting.ts'
-export { meet } from './host/meet.ts'
+export { type Meeting, meet, type SelectiveMeeting } from './host/meet.ts'
 export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './host/room-access.ts'
 
 // Storage.
@@ -77,7 +75,7 @@ export {
 } from './identity/storage.ts'
 
 // The edge, and the errors for its responses and for refused sockets.
-export type { EdgeAccess } from './host/edge-access.ts'
+export type { EdgeAccess } from './host/feature-host.ts'
 export type { EdgeRequest } from './edge/edge-fetch.ts'
 export type { FeatureSocket } from './edge/feature-socket.ts'
 export { responseError } from '../../protocol/core/edge/error-response.ts'
@@ -88,8 +86,7 @@ export { type Alarm, nowMs, setAlarm, wallClockMs } from './base/clock.ts'
 export { MachineRunner, oncePerMicrotask } from './base/machine-runner.ts'
 
 // Helpers for building a public API that behaves like the core's.
-export { openHandle, shareResource } from './host/open-handle.ts'
-export type { Resource } from './host/resource.ts'
+export { openHandle, type Resource, shareResource } from './host/open-handle.ts'
 export { OpenHandle, whenReady } from './base/handles.ts'
 export { Listeners, logToConsole } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions } from './base/options.ts'

@@ -6,17 +6,23 @@
 // The parts of a running client. Each of these functions takes the feature's host.
 export { getAccount, getReplacement } from './host/account.ts'
 export { getRooms, listRoomLinks } from './host/application-rooms.ts'
-export { type EdgeDirectory, getEdges } from './host/edge-directory.ts'
-export { type CircuitEnd, getLinks } from './host/link-control.ts'
+export { getEdges } from './host/edge-directory.ts'
+export { type CircuitEnd, getLinks, getLinkTuning } from './host/link-control.ts'
 export { getConnectivity } from './host/connectivity.ts'
-export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
 export { extendCore, getExtensions, hasFeature, watchSends } from './host/feature-registry.ts'
-export type { LinkedMessage, MessageRouter, RoutedMessage, RouterPort } from './message-router.ts'
-export type { SpanOutcome, SpanStart, Tracer } from './tracer.ts'
-export type { StreamShaper } from './extensions.ts'
-export { missingFeatureError } from './base/missing-feature.ts'
+export {
+  type LinkedMessage,
+  type MessageRouter,
+  missingFeatureError,
+  type RoutedMessage,
+  type RouterPort,
+  type SpanOutcome,
+  type SpanStart,
+  type StreamShaper,
+  type Tracer,
+} from './extensions.ts'
 
 // Reports to the edge, which work without a host.
 export { type ReportSource, createReportSource } from './host/report-source.ts'
@@ -36,6 +42,7 @@ export type { Identity } from './identity/identity.ts'
 export type { OpenIdentity } from './identity/open-identity.ts'
 export { TabLock, withTabLock } from './identity/tab-lock.ts'
 export { WriteBuffer } from './identity/write-buffer.ts'
+export { signOutWithoutClient } from './host/account.ts'
 export { openSuite } from './identity/open-suite.ts'
 export {
   type Changes,
@@ -52,11 +59,10 @@ export {
 } from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.
-export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time } from './base/clock.ts'
-export { watchClock } from './base/clock-watch.ts'
+export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time, watchClock } from './base/clock.ts'
 export { setLeaseAlarm } from './base/lease-alarm.ts'
 export { setProgressDeadline } from './base/within.ts'
-export { watchNetwork } from './base/page-events.ts'
+export { watchNetwork } from './base/platform.ts'
 
 // Carrying the application's messages over another transport.
 export { Channels } from './channels/channels.ts'
@@ -65,16 +71,14 @@ export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { runSchema, type SchemaResult } from './channels/run-schema.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
-export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'
-export { toContact } from './base/endpoint.ts'
+export { belongsTo, describeRecipient, parseRecipient, toContact } from './base/endpoint.ts'
 export { sendAbortedError } from './link/errors.ts'
-export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
+export type { Handling } from './link/handling.ts'
 
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
 export { normalizeEdgeUrl } from './edge/discovered-edges.ts'
-export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 
 // Direct connections other than the core's own, such as TCP in Node and calls.

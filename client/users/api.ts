@@ -13,8 +13,12 @@ import {
   type Waypost,
   whenReady,
 } from '../core/index.ts'
-import { getAccount, getClientHandle, getOpenHandle } from '../core/internals.ts'
-import { signOutWithoutClient } from '../sign-out-everywhere.ts'
+import {
+  getAccount,
+  getClientHandle,
+  getOpenHandle,
+  signOutWithoutClient,
+} from '../core/internals.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'
 import { requestDirectory } from './requests.ts'
 

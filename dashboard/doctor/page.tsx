@@ -5,8 +5,7 @@ import { useCallback, useLayoutEffect, useRef, useState } from 'hono/jsx/dom'
 import type { CheckState, Finding } from '../../client/core/doctor/finding.ts'
 import { announce } from '../ui/announce.ts'
 import { handleSubmit, VERBATIM } from '../ui/form.tsx'
-import { Panel } from '../ui/panel.tsx'
-import { type Label, Pill } from '../ui/pill.tsx'
+import { type Label, Panel, Pill } from '../ui/panel.tsx'
 import { examineBrowser } from './browser.ts'
 
 const LABELS: Readonly<Record<CheckState, Label>> = {

@@ -1,9 +1,10 @@
 // JSON requests to the edge that serves this dashboard. The dashboard and the edge are deployed
 // together, so responses are not validated at runtime.
 
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { duration } from '../format.ts'
+import { Store } from '../ui/store.ts'
 import { sanitize } from '../untrusted-text.ts'
-import { adminToken } from './admin-token.ts'
 
 const TIMEOUT_MS = 10_000
 const MESSAGE_CHARS_MAX = 160
@@ -104,4 +105,56 @@ function toFailure(
     `The edge refused the request: ${sanitize(message, MESSAGE_CHARS_MAX).replace(/\.$/, '')}.`
 
   return { code, message: retryAfterMs ? `${text} Retry in ${duration(retryAfterMs)}.` : text }
+}
+
+/** An edge is closed if it requires a `token` or asks a `hook`. */
+export type Access = 'open' | 'token' | 'hook' | 'unknown'
+
+export const isClosed = (access: Access): boolean => access === 'token' || access === 'hook'
+
+/** Resolves to `unknown` if the edge does not answer. The header reports that failure. */
+export async function fetchAccess(): Promise<Access> {
+  const result = await requestJson<{ access: Access }>('v1/bootstrap')
+  return 'value' in result ? result.value.access : 'unknown'
+}
+
+// ---- the admin token ----------------------------------------------------------------------------
+//
+// It is kept in memory, and in sessionStorage if the visitor asks for that. It travels only in a
+// header, never in a URL.
+
+const STORAGE_KEY = 'waypost-admin-token'
+
+/**
+ * When it is served under a path such as /edge/, the dashboard shares its origin with a site, and
+ * every script of that site can read sessionStorage.
+ */
+export const HAS_OWN_ORIGIN = new URL('.', location.href).pathname === '/'
+
+export const adminToken = new Store(storedAdminToken())
+
+/**
+ * Sets or clears the token for all later requests. With `remember`, it survives a reload of this
+ * tab.
+ */
+export function setAdminToken(token: string | undefined, { remember = false } = {}): void {
+  try {
+    if (token !== undefined && remember && HAS_OWN_ORIGIN) {
+      sessionStorage.setItem(STORAGE_KEY, token)
+    } else {
+      sessionStorage.removeItem(STORAGE_KEY)
+    }
+  } catch {
+    // The browser blocks storage, so the token stays in memory only.
+  }
+
+  adminToken.set(token)
+}
+
+export function storedAdminToken(): string | undefined {
+  if (!HAS_OWN_ORIGIN) {
+    return undefined
+  }
+
+  return unlessThrown(() => sessionStorage.getItem(STORAGE_KEY)) || undefined
 }

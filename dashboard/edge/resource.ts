@@ -2,8 +2,7 @@
 
 import { useCallback, useLayoutEffect, useState } from 'hono/jsx/dom'
 import { Store, useStore } from '../ui/store.ts'
-import { adminToken } from './admin-token.ts'
-import { isUnauthorized, type RequestFailure, requestJson } from './request.ts'
+import { adminToken, isUnauthorized, type RequestFailure, requestJson } from './request.ts'
 
 interface Outcome<T> {
   /** The last value that was loaded. It outlasts a failure, unless the token was refused. */

@@ -3,17 +3,17 @@
 
 import { useLayoutEffect, useMemo, useRef, useState } from 'hono/jsx/dom'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
-import { plural } from '../format.ts'
+import { count, plural } from '../format.ts'
 import { Problem } from '../ui/form.tsx'
 import { Panel } from '../ui/panel.tsx'
 import { useStore } from '../ui/store.ts'
 import { GraphView } from './graph/graph-view.ts'
+import { FAST_MS, SLOW_MS } from './graph/layout.ts'
 import { knownPeers } from './known-peers.ts'
-import { describePaths } from './labels.ts'
-import { Legends } from './legends.tsx'
+import { describePaths, GROUPS, groupLabel, peerGroup } from './labels.ts'
 import { PeerDetails } from './peer-details.tsx'
 import { PeerList } from './peer-list.tsx'
-import type { Topology } from './responses.ts'
+import type { Topology, TopologyPeer } from './responses.ts'
 
 const PEERS_MAX = 2_000
 const ZOOM_STEP = 1.5
@@ -129,5 +129,56 @@ function EmptyGraph({ restricted }: Topology) {
     </p>
   ) : (
     <p class="graph-empty empty">No peers are online. They appear here once they join a room.</p>
+  )
+}
+
+// ---- the colours of the peers, and the styles of the links --------------------------------------
+
+interface LegendsProps {
+  readonly peers: readonly TopologyPeer[]
+  /** Called with the group whose entry has the pointer or the focus. */
+  onEmphasize(group: string | undefined): void
+}
+
+function Legends({ peers, onEmphasize }: LegendsProps) {
+  const members = Map.groupBy(peers, peerGroup)
+
+  return (
+    <div class="legends">
+      <ul class="legend" aria-label="Groups of peers">
+        {GROUPS.filter((group) => members.has(group)).map((group) => (
+          <li key={group}>
+            <button
+              type="button"
+              class="peer-group"
+              data-group={group}
+              style={{ '--swatch': `var(--group-${group})` }}
+              onPointerEnter={() => onEmphasize(group)}
+              onPointerLeave={() => onEmphasize(undefined)}
+              onFocus={() => onEmphasize(group)}
+              onBlur={() => onEmphasize(undefined)}
+            >
+              {groupLabel(group)} ({count(members.get(group)?.length ?? 0)})
+            </button>
+          </li>
+        ))}
+      </ul>
+      <ul class="legend" aria-label="Links">
+        <LinkStyle text="direct" />
+        <LinkStyle path="relay" text="relayed" />
+        <LinkStyle text={`up to ${FAST_MS} ms`} />
+        <LinkStyle speed="middle" text={`up to ${SLOW_MS} ms`} />
+        <LinkStyle speed="slow" text="slower, or not measured" />
+      </ul>
+    </div>
+  )
+}
+
+function LinkStyle({ path, speed, text }: { path?: string; speed?: string; text: string }) {
+  return (
+    <li>
+      <span class="stroke" data-path={path} data-speed={speed} />
+      {text}
+    </li>
   )
 }

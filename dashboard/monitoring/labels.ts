@@ -1,8 +1,7 @@
 // The words with which the Network page describes peers, rooms and links.
 
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
-import { count, shortId } from '../format.ts'
-import { REGION_ORDER, regionName } from '../regions.ts'
+import { count, REGION_ORDER, regionName, shortId } from '../format.ts'
 import { sanitize } from '../untrusted-text.ts'
 import type { TopologyLink, TopologyPeer } from './responses.ts'
 

@@ -11,12 +11,10 @@ import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import * as featurePanels from '../features.ts'
 import type { PageProps } from '../router.ts'
 import { HAS_TOUR, TourPanel } from '../tour/panel.tsx'
-import { NetworkForm, parseNetwork } from '../ui/network-form.tsx'
-import { QueuePanel, RefusalsPanel } from './bar-panels.tsx'
+import { NetworkForm, parseNetwork } from '../ui/form.tsx'
 import { GraphPanel } from './graph-panel.tsx'
-import { NetworkHistoryPanel } from './history-panel.tsx'
 import type { NetworkHealth } from './responses.ts'
-import { StatusPanel } from './status-panel.tsx'
+import { NetworkHistoryPanel, QueuePanel, RefusalsPanel, StatusPanel } from './total-panels.tsx'
 
 const POLL_MS_MIN = 1_000
 /** The polling interval until the edge has told us how often its data changes. */

@@ -5,7 +5,7 @@ import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import type { QueueDepth } from '../../protocol/monitoring/condition.ts'
 import { BanControls } from '../admin/blacklist/ban-controls.tsx'
-import { adminToken } from '../edge/admin-token.ts'
+import { adminToken } from '../edge/request.ts'
 import { useResource } from '../edge/resource.ts'
 import {
   bytes,
@@ -16,10 +16,10 @@ import {
   latency,
   percent,
   plural,
+  regionName,
   rounded,
   shortId,
 } from '../format.ts'
-import { regionName } from '../regions.ts'
 import { Note } from '../ui/panel.tsx'
 import { useStore } from '../ui/store.ts'
 import { sanitize } from '../untrusted-text.ts'

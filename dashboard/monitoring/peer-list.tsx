@@ -2,8 +2,7 @@
 // reader.
 
 import { useRef, useState } from 'hono/jsx/dom'
-import { count, plural } from '../format.ts'
-import { regionName } from '../regions.ts'
+import { count, plural, regionName } from '../format.ts'
 import { VERBATIM } from '../ui/form.tsx'
 import { Note } from '../ui/panel.tsx'
 import { peerLabel, roomLabel } from './labels.ts'

@@ -3,7 +3,7 @@
 
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
-import type { Ban } from '../admin/blacklist/requests.ts'
+import type { Ban } from '../admin/blacklist/ban-controls.tsx'
 import type { KnownPeer } from './known-peers.ts'
 
 export type { HistoryPoint } from '../../protocol/monitoring/health.ts'

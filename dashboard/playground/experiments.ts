@@ -1,17 +1,11 @@
 // The things that a visitor can try, each with its explanation, its code and its script.
-//
-// A script acts for Ada and Bob, the playground's two users. It gets the stage, which holds their
-// clients and can cut their connections, and a story, which shows each step to the visitor.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { requestJson } from '../edge/request.ts'
 import { bytes, plural } from '../format.ts'
-import type { Outage } from './devices.ts'
-import { drawPostcard } from './postcard.ts'
-import { GUESTS, type Stage } from './stage.ts'
+import { findFrames, GUESTS, type Outage, type Stage } from './stage.ts'
 import type { Story } from './story.ts'
 import type { Visit } from './visit.ts'
-import { findFrames } from './wiretap.ts'
 
 /** Resolves to a suggestion of what to try next. */
 export type Script = (stage: Stage, story: Story) => Promise<string>
@@ -261,7 +255,7 @@ const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
   },
 }
 
-export const ADD_PEERS: Experiment = {
+const ADD_PEERS: Experiment = {
   title: 'Add more peers',
   effect: { isPresent: ({ guests }) => guests.areInvited, undo: ({ guests }) => guests.remove() },
   isShownAtEdge: true,
@@ -379,4 +373,16 @@ async function waitForPeersInHealth(peersMin: number, signal: AbortSignal): Prom
   }
 
   throw new Error('the new peers have not been counted yet')
+}
+
+/** The author's id makes the file unique, so Bob cannot get it from another visitor's Ada. */
+function drawPostcard(authorId: string): string {
+  return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 220 70">
+  <desc>A postcard from ${authorId}</desc>
+  <path fill="#ffd9b8" d="M0 0h220v70H0z"/>
+  <circle fill="#ff8f66" cx="152" cy="28" r="16"/>
+  <path fill="#a48bf0" d="M0 48 28 26l24 16 34-32 44 38 22-12 20 10 24-22 24 18v28H0z"/>
+  <path fill="#fff" d="m86 10 15 13-9-2-6 6-5-6-9 2z"/>
+  <path fill="#5b3fd6" d="M0 60q44-22 100-3t120-5v18H0z"/>
+</svg>`
 }

@@ -3,10 +3,10 @@
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import { addKnownPeers } from '../monitoring/known-peers.ts'
+import type { Device } from './device/main.ts'
+import type { EdgeFrame } from './device/network.ts'
 import type { User } from './device/user.ts'
-import { Devices, openDevice } from './devices.ts'
 import { loadVisit, type Visit } from './visit.ts'
-import { Wiretap } from './wiretap.ts'
 
 export const GUESTS = ['Cleo', 'Dev', 'Emi', 'Finn']
 /** The user in a second tab. */
@@ -51,7 +51,7 @@ export async function openVisitor(signal: AbortSignal, onChange: () => void): Pr
 }
 
 /** The guests are separate clients, but share one device. */
-export class Guests {
+class Guests {
   readonly #devices: Devices
   readonly #visit: Visit
   readonly #stageSignal: AbortSignal
@@ -99,4 +99,133 @@ export class Guests {
     this.#invitation?.abort()
     this.#invitation = undefined
   }
+}
+
+// ---- devices ------------------------------------------------------------------------------------
+//
+// A device is a hidden iframe with its own clients, whose connections we can cut separately.
+
+/** What is cut: all direct connections, all connections to the edge, or all of Bob's. */
+export type Outage = 'direct' | 'edge' | 'bob'
+
+class Devices {
+  readonly #byName = new Map<string, Device>()
+  readonly #outages = new Set<Outage>()
+  readonly #onChange: () => void
+
+  constructor(onChange: () => void) {
+    this.#onChange = onChange
+  }
+
+  get outages(): ReadonlySet<Outage> {
+    return this.#outages
+  }
+
+  /** Opens a device, to which all current and later outages apply. The signal removes it. */
+  async add(name: string, signal: AbortSignal): Promise<Device> {
+    signal.addEventListener('abort', () => this.#byName.delete(name))
+    const device = await openDevice(name, signal)
+
+    this.#byName.set(name, device)
+    this.#applyOutages()
+    return device
+  }
+
+  cut(outage: Outage): void {
+    this.#outages.add(outage)
+    this.#applyOutages()
+  }
+
+  restore(outage: Outage): void {
+    this.#outages.delete(outage)
+    this.#applyOutages()
+  }
+
+  #applyOutages(): void {
+    for (const [name, { network }] of this.#byName) {
+      const isOffline = this.#outages.has('bob') && name === 'Bob'
+      network.setReach({
+        edge: !this.#outages.has('edge') && !isOffline,
+        peers: !this.#outages.has('direct') && !isOffline,
+      })
+    }
+
+    this.#onChange()
+  }
+}
+
+/** The signal removes the device. To its clients, that is the same as a tab that is closed. */
+function openDevice(name: string, signal: AbortSignal): Promise<Device> {
+  signal.throwIfAborted()
+
+  const iframe = document.createElement('iframe')
+  iframe.name = name
+  iframe.hidden = true
+  signal.addEventListener('abort', () => iframe.remove())
+
+  return orAborted(startDevice(iframe), signal)
+}
+
+/**
+ * Adds a blank iframe to the page, and runs the device's script in it. `srcdoc` would be shorter,
+ * but in such an iframe Firefox ESR 153 does not count WebSockets as `connect-src 'self'`
+ * (2026-12-28).
+ */
+async function startDevice(iframe: HTMLIFrameElement): Promise<Device> {
+  await new Promise((resolve) => {
+    iframe.onload = resolve
+    document.body.append(iframe)
+  })
+
+  const iframeWindow = iframe.contentWindow as Window & { device?: Device }
+  const script = iframeWindow.document.createElement('script')
+  script.type = 'module'
+  script.src = new URL('playground-device.js', location.href).href
+  await new Promise((resolve) => {
+    script.onload = resolve
+    script.onerror = resolve
+    iframeWindow.document.head.append(script)
+  })
+
+  if (iframeWindow.device === undefined) {
+    throw new Error(`${script.src} could not be loaded`)
+  }
+
+  return iframeWindow.device
+}
+
+// ---- the wiretap --------------------------------------------------------------------------------
+//
+// It records the WebSocket frames between the users and the edge, so that a visitor can check that
+// the edge cannot read them.
+
+export interface TappedFrame extends EdgeFrame {
+  readonly key: number
+  readonly user: string
+}
+
+/** The oldest frames are forgotten beyond this number. */
+const FRAMES_MAX = 500
+
+class Wiretap {
+  readonly #frames: TappedFrame[] = []
+  #nextKey = 1
+
+  /** The latest frames, oldest first. */
+  get frames(): readonly TappedFrame[] {
+    return this.#frames
+  }
+
+  record(user: string, frame: EdgeFrame): void {
+    this.#frames.push({ ...frame, user, key: this.#nextKey++ })
+
+    if (this.#frames.length > FRAMES_MAX) {
+      this.#frames.shift()
+    }
+  }
+}
+
+/** Returns the frames whose bytes contain the text. */
+export function findFrames(frames: readonly TappedFrame[], text: string): TappedFrame[] {
+  return frames.filter(({ bytes }) => new TextDecoder().decode(bytes).includes(text))
 }

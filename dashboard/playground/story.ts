@@ -1,5 +1,4 @@
-// The playground shows two users, Ada and Bob. When the visitor starts an experiment, a script acts
-// for them. A *story* gives that script its actions, and keeps the list of steps that the visitor
+// A story gives an experiment's script its actions, and keeps the list of steps that the visitor
 // sees. A step is marked as done only once its effect has been observed in the clients.
 
 import { orAborted, sleep } from '../../protocol/core/base/promises.ts'

@@ -2,7 +2,7 @@
 
 import { useLayoutEffect, useRef } from 'hono/jsx/dom'
 import { handleSubmit, readField } from '../ui/form.tsx'
-import { type Label, Pill } from '../ui/pill.tsx'
+import { type Label, Pill } from '../ui/panel.tsx'
 import type { AuthoredText } from './device/notes.ts'
 import type { ChatMessage, User } from './device/user.ts'
 

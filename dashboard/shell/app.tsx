@@ -2,14 +2,14 @@
 // opened mounted, so that the playground's peers stay connected and appear on the Network page.
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
-import { type Access, fetchAccess, isClosed } from '../edge/access.ts'
 import { type EdgeHealth, edgeHealth } from '../edge/health.ts'
-import { type PageName, parseRoute } from '../router.ts'
+import { type Access, fetchAccess, isClosed } from '../edge/request.ts'
+import { latency } from '../format.ts'
+import { PAGE_NAMES, type PageName, pageAddress, parseRoute } from '../router.ts'
 import { announce } from '../ui/announce.ts'
+import type { Label } from '../ui/panel.tsx'
 import { useStore } from '../ui/store.ts'
-import { Header, type Navigation, Resources } from './header.tsx'
-import { LazyPage } from './lazy-page.tsx'
-import { PAGES } from './pages.ts'
+import { LazyPage, PAGES } from './pages.tsx'
 
 const ACCESS_NOTICES: Readonly<Record<Access, string>> = {
   open: 'This edge is open: anyone can join its rooms. Set the TOKEN_SECRET secret to require tokens.',
@@ -124,4 +124,70 @@ function PlaygroundUnavailable({ isVisible }: { isVisible: boolean }) {
       </a>
     </section>
   )
+}
+
+// ---- the header ---------------------------------------------------------------------------------
+
+/** Only `npm start` serves the examples and the docs. */
+const IS_CHECKOUT = document.documentElement.hasAttribute('data-checkout')
+
+interface Navigation {
+  readonly current: PageName | undefined
+  /** The pages that have been opened, each with the subpath that it last showed. */
+  readonly visited: ReadonlyMap<PageName, string>
+}
+
+function Header({ current, visited }: Navigation) {
+  const { tone, text } = describeHealth(useStore(edgeHealth))
+
+  return (
+    <header class="top">
+      <h1>
+        <img src="icon.svg" alt="" width="28" height="28" />
+        Waypost
+      </h1>
+      <nav class="page-tabs" aria-label="Pages">
+        {PAGE_NAMES.map((name) => (
+          <a
+            key={name}
+            href={pageAddress(name, visited.get(name) ?? '')}
+            data-page={name}
+            aria-current={name === current ? 'page' : undefined}
+          >
+            {PAGES[name].title}
+          </a>
+        ))}
+      </nav>
+      <Resources />
+      <a class="pill" id="edge-pill" href="health" data-tone={tone}>
+        {text}
+      </a>
+    </header>
+  )
+}
+
+/** These links are in the header, or in the footer on a phone. */
+function Resources() {
+  return (
+    <nav class="resources" aria-label="Resources">
+      {IS_CHECKOUT && <a href="examples/">Examples</a>}
+      {IS_CHECKOUT && <a href="docs/">Docs</a>}
+      <a href="api.html">HTTP API</a>
+    </nav>
+  )
+}
+
+function describeHealth(health: EdgeHealth): Label {
+  switch (health.kind) {
+    case 'checking':
+      return { tone: 'quiet', text: 'Checking…' }
+    case 'up':
+      return { tone: 'good', text: `Edge up · ${latency(health.roundTripMs)}` }
+    case 'degraded':
+      return { tone: 'warning', text: 'Edge degraded' }
+    case 'quota':
+      return { tone: 'bad', text: 'Quota exceeded' }
+    case 'down':
+      return { tone: 'bad', text: 'Edge unreachable' }
+  }
 }

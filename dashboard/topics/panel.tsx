@@ -3,8 +3,7 @@
 import type { TopicSummary } from '../../protocol/topics/summary.ts'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import { count, duration, rounded } from '../format.ts'
-import { Note, Panel } from '../ui/panel.tsx'
-import { type Column, Table } from '../ui/table.tsx'
+import { type Column, Note, Panel, Table } from '../ui/panel.tsx'
 import { sanitize } from '../untrusted-text.ts'
 
 const SHOWN_MAX = 20

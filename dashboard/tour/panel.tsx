@@ -3,7 +3,7 @@
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { addKnownPeers } from '../monitoring/known-peers.ts'
-import { type Label, Pill } from '../ui/pill.tsx'
+import { type Label, Pill } from '../ui/panel.tsx'
 import type { TourState, TourStep } from './state.ts'
 
 export const HAS_TOUR = new URLSearchParams(location.search).has('tour')

@@ -13,7 +13,7 @@ const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
 
 /** Browsers let a download hang for minutes. This is ample for any of them on a 2G network. */
-export const DOWNLOAD_TIMEOUT_MS = 60_000
+const DOWNLOAD_TIMEOUT_MS = 60_000
 
 export interface LoadOptions {
   /**

@@ -1,8 +1,7 @@
 // An alarm for renewing leases. It is separate from clock.ts because a chat does not
 // need it.
 
-import { type Alarm, leaseClockMs, nowMs, setAlarm } from './clock.ts'
-import { watchClock } from './clock-watch.ts'
+import { type Alarm, leaseClockMs, nowMs, setAlarm, watchClock } from './clock.ts'
 
 /**
  * Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during sleep, the alarm fires

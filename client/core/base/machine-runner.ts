@@ -1,8 +1,7 @@
-// Runs a state machine in a page or a process. The machines in protocol/ do no I/O. They take an
-// input, and return *effects*, which describe what should be done. The runner feeds a machine its
-// inputs one at a time, passes each effect to a callback, and wakes the machine at the time that it
-// requests in `wakeAtMs`. It sets no timer before the first input, so start a machine by
-// dispatching one, such as `{ kind: 'wake' }`.
+// Runs a state machine in a page or a process. The runner feeds a machine its inputs one at a time,
+// passes each effect to a callback, and wakes the machine at the time that it requests in
+// `wakeAtMs`. It sets no timer before the first input, so start a machine by dispatching one, such
+// as `{ kind: 'wake' }`.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import { type Alarm, REAL_TIME, type Time } from './clock.ts'

@@ -2,7 +2,7 @@
 // argument. Unknown options are rejected, because ignoring a misspelt one would hide the mistake.
 
 import type { CallOptions } from '../api.ts'
-import { TIMER_MAX_MS } from './monotonic-time.ts'
+import { TIMER_MAX_MS } from './clock.ts'
 
 /**
  * Rejects unknown options, and validates `to`, `timeoutMs` and `signal`, which mean the same in all

@@ -1,8 +1,9 @@
-// What features need to know about the platform: which kind of device it is, and what it lacks.
-// docs/browsers.md lists the requirements.
+// What the client needs to know about its platform: which kind of device it is, what it lacks, and
+// when its network or its page has changed. docs/browsers.md lists the requirements.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { watchClock } from './clock.ts'
 
 /**
  * Returns true in Node, Bun and Deno. The absence of a page is not enough, because Web Workers and
@@ -47,4 +48,51 @@ export function lockLostError(): WaypostError {
   const problem =
     'the browser suspended this page, and released the lock that keeps other tabs away from its data'
   return new WaypostError('closed', problem, { hint: 'Open it again.' })
+}
+
+// ---- events after which sockets may be dead -----------------------------------------------------
+
+/**
+ * Calls `onChange` when the network has changed or the device has woken up, and returns a function
+ * that stops watching. Each source of events is optional, because no global implies the others:
+ * React Native has a `window` without events, and a Web Worker has events but no `document`. In
+ * Node, only wake-ups are reported.
+ */
+export function watchNetwork(onChange: () => void): () => void {
+  const stopWatchingClock = watchClock(onChange)
+  const { document, navigator } = globalThis as {
+    document?: Document
+    navigator?: { connection?: EventTarget }
+  }
+
+  const onVisibilityChange = () => {
+    if (!document?.hidden) {
+      onChange()
+    }
+  }
+
+  // This also fires when the page has loaded, which is often just after our first socket.
+  const onPageShow = ({ persisted }: PageTransitionEvent) => persisted && onChange()
+
+  const watching = new AbortController()
+  const options = { signal: watching.signal }
+  globalThis.addEventListener?.('online', onChange, options)
+  globalThis.addEventListener?.('pageshow', onPageShow, options)
+  document?.addEventListener('resume', onChange, options)
+  document?.addEventListener('visibilitychange', onVisibilityChange, options)
+  navigator?.connection?.addEventListener('change', onChange, options)
+
+  return () => {
+    watching.abort()
+    stopWatchingClock()
+  }
+}
+
+/**
+ * Calls `onHide` when the page is closed, or put into the back/forward cache. Returns a function
+ * that stops watching.
+ */
+export function watchPageHide(onHide: () => void): () => void {
+  globalThis.addEventListener?.('pagehide', onHide)
+  return () => globalThis.removeEventListener?.('pagehide', onHide)
 }

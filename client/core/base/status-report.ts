@@ -1,5 +1,5 @@
-// The types of `status().report`, the detailed description of a client that goes into a bug report.
-// ../status.ts builds it.
+// The types of `status().report`, the detailed description of a client that goes into a bug report,
+// and the counts of failures in it. ../client.ts builds the report.
 
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
@@ -7,7 +7,6 @@ import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/ma
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
 import type { LinkVia, PeerId } from './endpoint.ts'
-import type { FailureCounts } from './failures.ts'
 
 /** The state of the direct connection to a peer, with the reason if it failed. */
 export type DirectStatus =
@@ -110,4 +109,30 @@ export interface ClientReport extends FeatureStatus {
   readonly failures: FailureCounts | undefined
   /** How many incoming messages were dropped, by reason. */
   readonly drops: Readonly<Record<string, number>>
+}
+
+type FailureCounts = Readonly<Record<string, { readonly count: number; readonly last: string }>>
+
+/** Counts errors in background work, because no caller is waiting to receive them. */
+export class Failures {
+  /**
+   * The number of failures and the latest error for each activity. Undefined if nothing has failed.
+   */
+  counts: FailureCounts | undefined
+  #isClosed = false
+
+  /** Returns an error handler that counts failures under the name of this activity. */
+  reporter(activity: string): (error: unknown) => undefined {
+    return (error) => {
+      if (!this.#isClosed) {
+        const count = (this.counts?.[activity]?.count ?? 0) + 1
+        this.counts = { ...this.counts, [activity]: { count, last: String(error) } }
+      }
+    }
+  }
+
+  /** Stops counting, because the work that a closing client interrupts has not failed. */
+  close(): void {
+    this.#isClosed = true
+  }
 }

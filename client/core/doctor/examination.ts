@@ -1,5 +1,5 @@
-// The types that the checks of the doctor, our diagnostic tool (checks.ts), work with: the platform
-// that they run on, and the `Examination`, in which each check leaves its results for later ones.
+// The types that the doctor's checks work with: the platform that they run on, and the
+// `Examination`, in which each check leaves its results for later ones.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { BootstrapResponse, IceServer } from '../../../protocol/core/edge/bootstrap.ts'

@@ -1,5 +1,4 @@
-// The doctor is the diagnostic tool that finds out why peers cannot connect (see checks.ts). This
-// file has the results of its checks, their verdict, and their text form. That text is meant to be
+// The results of the doctor's checks, their verdict, and their text form. That text is meant to be
 // pasted into bug reports, so it contains no secrets and no complete IP addresses.
 
 export type CheckState = 'ok' | 'warn' | 'bad' | 'skipped'

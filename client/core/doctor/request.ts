@@ -1,7 +1,7 @@
-// The HTTP requests that the doctor, our diagnostic tool (checks.ts), sends to an edge. Unlike a
-// client's, they are never retried, because a failure is exactly what the doctor wants to see.
+// The doctor's HTTP requests to an edge. Unlike a client's, they are never retried, because a
+// failure is exactly what the doctor wants to see.
 
-import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import {
   findCloudflareErrorCode,
   findQuotaProblemInResponse,

@@ -1,5 +1,5 @@
-// The checks that the doctor, our diagnostic tool (checks.ts), runs for direct connections: whether
-// UDP works, which type of NAT the device is behind, and whether TURN works.
+// The doctor's checks for direct connections: whether UDP works, which type of NAT the device is
+// behind, and whether TURN works.
 
 import { milliseconds } from '../../../protocol/core/base/format.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'

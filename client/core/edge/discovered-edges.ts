@@ -1,4 +1,4 @@
-// An edge can *advertise* other edges in its description. If it goes down, failover needs that list
+// An edge can advertise other edges in its description. If it goes down, failover needs that list
 // and can no longer ask for it, so the client stores the list whenever it gets one.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -7,8 +7,7 @@ import {
   ADVERTISED_EDGES_MAX,
   EDGE_URL_LENGTH_MAX,
 } from '../../../protocol/core/failover/limits.ts'
-import type { EdgeClient } from './edge-client.ts'
-import type { RequestTarget } from './plain-request.ts'
+import type { EdgeClient, RequestTarget } from './edge-client.ts'
 
 /** Holds the lists of clients with an ephemeral identity, which have no storage. */
 const listsInMemory = new WeakMap<RequestTarget, readonly string[]>()

@@ -4,13 +4,13 @@
 //
 // An attempt has three steps, and `onLost` or `stop` can end it at any of them:
 //
-// 1. `#obtainCredentials` gets the edge's credential for this client (the *pass*), and the
-//    application's credential for the user (the *token*).
+// 1. `#obtainCredentials` gets the pass and the token.
 // 2. `open` opens a WebSocket, or an HTTP tunnel if the network blocks WebSockets.
-// 3. `onAccepted` records that the edge has welcomed the socket. An edge that checks users keeps
-//    it open for a limited time (a *lease*), which we renew when the edge asks us to.
+// 3. `onAccepted` records that the edge has welcomed the socket. From then on, we renew its lease
+//    whenever a closed edge asks us to.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
   CLOSE_ABNORMAL,
@@ -21,11 +21,11 @@ import {
   REFUSAL,
   RENEW_LEASE_PREFIX,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
-import { followLeaseNotice } from './lease-notice.ts'
-import { type AdmissionOptions, getBackgroundKind, isPermanentFailure } from './socket-admission.ts'
-import { errorForCloseCode, type FailedOutcome } from './socket-error.ts'
-import type { TunnelSocket } from './tunnel-socket.ts'
+import type { Edges } from './edges.ts'
+import { errorForCloseCode, type FailedOutcome, isTemporaryError } from './socket-error.ts'
+import type { TunnelSocket } from './tunnel.ts'
 
 export type EdgeSocketInput =
   | SocketInput
@@ -39,7 +39,17 @@ export type EdgeSocketEffect =
   | SocketEffect
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
 
-export interface EdgeSocketOptions extends AdmissionOptions {
+interface EdgeSocketOptions {
+  readonly edges: Edges
+  /** Relative to the edge's URL. */
+  readonly path: string
+  /** The room, topic or document that the token must cover, if any. */
+  readonly scope: string | undefined
+  /**
+   * Set if the socket joins a room or a topic. These routes can issue a pass themselves, which
+   * saves a new client an HTTP request. For any other route, we must have a pass before we connect.
+   */
+  readonly room: string | undefined
   /** Pins the socket to this edge. By default, each attempt goes to the edge in use. */
   readonly edge?: Edge | undefined
   /** The route's own credentials, which each renewal of the socket's lease must present again. */
@@ -162,10 +172,26 @@ export class EdgeSocket {
     } catch (error) {
       if (!signal.aborted) {
         this.#attemptError = error
-        const isPermanent = error === earlierDenial || isPermanentFailure(error, this.#options)
+        const isPermanent = error === earlierDenial || this.#isPermanentFailure(error)
         dispatch({ kind: 'noPass', isPermanent })
       }
     }
+  }
+
+  /** Returns true if another request for credentials would fail in the same way. */
+  #isPermanentFailure(error: unknown): boolean {
+    // An unreachable edge or an exhausted quota may recover. Any other error would recur at the
+    // same edge.
+    if (isTemporaryError(error)) {
+      return false
+    }
+
+    // Another edge may still admit us, unless the application itself has refused us a token. In
+    // that case, the error is the very one that the token's provider has recorded as its `problem`.
+    const { edges, scope } = this.#options
+    const hasOtherEdges = edges.status !== undefined // A client with a single edge has no `status`.
+    const isRefusedByApplication = error === edges.client.tokens?.problem(scope)
+    return !hasOtherEdges || isRefusedByApplication
   }
 
   // ---- step 2: opening the socket ---------------------------------------------------------------
@@ -205,7 +231,7 @@ export class EdgeSocket {
       dispatch({ kind: 'socketText', socket: socketId, text: data })
 
       if (data.startsWith(RENEW_LEASE_PREFIX) && this.#socket === socket) {
-        this.#planLeaseRenewal(socketId, data)
+        void this.#planLeaseRenewal(socketId, data)
       }
     }
 
@@ -258,8 +284,14 @@ export class EdgeSocket {
     }
   }
 
-  /** Handles the edge's notice of when to renew the lease, which replaces any earlier one. */
-  #planLeaseRenewal(socketId: number, notice: string): void {
+  /**
+   * Handles the edge's notice of when to renew the lease, the text `renew LEASE_ID DELAY_MS`. It
+   * replaces any earlier one.
+   */
+  async #planLeaseRenewal(socketId: number, notice: string): Promise<void> {
+    const [, leaseId = '', delayText] = notice.split(' ')
+    const delayMs = Number(delayText) || 0
+
     this.#leaseRenewal.abort()
     this.#leaseRenewal = new AbortController()
 
@@ -272,7 +304,19 @@ export class EdgeSocket {
 
     const { signal } = this.#leaseRenewal
     const leasedSocket = { ...this.#options, edge: this.edge, signal, onRefused }
-    void followLeaseNotice(notice, this.#options.edges, leasedSocket)
+
+    // If the edge wants a renewal at once, the user's rights may have changed.
+    if (delayMs === 0) {
+      this.#options.edges.events.emit('accessInDoubt')
+    }
+
+    // The download is retried until this renewal is cancelled, so a failure needs no handling here.
+    const isWanted = () => !signal.aborted
+    const download = loadCode(() => import('./lease-renewal.ts'), { retryWhile: isWanted })
+    const code = await download.catch(() => undefined)
+    if (isWanted()) {
+      code?.scheduleRenewal(leaseId, delayMs, leasedSocket)
+    }
   }
 
   // ---- ending an attempt ------------------------------------------------------------------------
@@ -338,4 +382,14 @@ export class EdgeSocket {
     this.#socket = undefined
     this.#phase = 'abandoned'
   }
+}
+
+/** Returns undefined for the application's own rooms and topics, which always get to try. */
+function getBackgroundKind({ path, scope }: EdgeSocketOptions): string | undefined {
+  if (scope === undefined) {
+    return path
+  }
+
+  // The names of one feature's rooms all begin with `waypost/FEATURE`.
+  return isReservedName(scope) ? scope.split('/', 2).join('/') : undefined
 }

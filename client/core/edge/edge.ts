@@ -1,9 +1,8 @@
-// One edge, with the credentials that admit this client to it. All sockets and requests to the edge
-// share this object. Its base class (edge-server.ts) has everything that needs no credentials.
+// One edge: its URLs, its description of itself, and the credentials that admit this client to it.
+// All sockets and requests to the edge share this object.
 //
-// A *pass* is a credential that the edge issues in exchange for a signed request. The request
-// answers a *challenge*, which may demand proof of work. A *token* comes from the application
-// instead, and says what the user may do. Both are sent in one string, joined by a dot.
+// The credentials are the edge's pass and, if the client has any, the application's token. Both are
+// sent in one string, joined by a dot.
 
 import {
   PASS_LIFETIME_MS,
@@ -18,14 +17,23 @@ import {
 } from '../../../protocol/core/admission/pass-request.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { loadCode } from '../base/lazy-code.ts'
-import { nowMs } from '../base/monotonic-time.ts'
+import { nowMs } from '../base/clock.ts'
+import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import type { HeldPass } from '../identity/pass-store.ts'
-import { EdgeServer, loadRequestCode } from './edge-server.ts'
+import type { EdgeClient } from './edge-client.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
+import type { EdgeInfo } from './requests.ts'
+import type { TunnelSocket, TunnelTransport } from './tunnel.ts'
 
-export interface PassOptions {
+const INFO_TIMEOUT_MS = 10_000
+
+/** Downloads the code for HTTP requests to an edge, which a first join does not need. */
+export const loadRequestCode = (options?: LoadOptions) =>
+  loadCode(() => import('./requests.ts'), options)
+
+interface PassOptions {
   readonly signal?: AbortSignal | undefined
   /**
    * The room whose socket the pass will open. A room also accepts a signed request in place of a
@@ -45,7 +53,22 @@ const EXPIRY_MARGIN_MS = 300_000
  */
 const FATAL_ERROR_LIFETIME_MS = 2 * RECONNECT_MAX_MS
 
-export class Edge extends EdgeServer {
+export class Edge {
+  /** The edge's base URL, which always ends in a slash. */
+  readonly url: URL
+  readonly client: EdgeClient
+  /** The edge's description of its version and settings. */
+  info: EdgeInfo | undefined
+  /**
+   * Why the last request for `info` failed. This error also explains a failed WebSocket, which
+   * reports no cause of its own.
+   */
+  infoError: WaypostError | undefined
+  /** Why the last request of `fetchFromEdge` failed. Features report it when a call times out. */
+  httpError: WaypostError | undefined
+  /** Opens sockets over HTTP. `diagnose` sets it while the network blocks WebSockets. */
+  tunnel: TunnelTransport | undefined
+
   /** When an open socket should ask for the next pass, in monotonic time. */
   renewAtMs = Number.POSITIVE_INFINITY
   /**
@@ -63,10 +86,87 @@ export class Edge extends EdgeServer {
   /** In monotonic time. */
   #fatalUntilMs = 0
 
+  constructor(url: URL, client: EdgeClient) {
+    this.url = url
+    this.client = client
+  }
+
   /** True if this URL has behaved like a Waypost edge before. */
   get isKnown(): boolean {
     return this.info !== undefined || this.#heldPass !== undefined
   }
+
+  // ---- what needs no credentials ----------------------------------------------------------------
+
+  /**
+   * Returns the URL of a path on this edge. The trace context goes into the URL, because browsers
+   * cannot set headers on a WebSocket.
+   */
+  urlOf(path: string): URL {
+    const { network, traceparent } = this.client
+    const url = new URL(path, this.url)
+    url.searchParams.set('network', network)
+
+    const trace = traceparent?.()
+    if (trace !== undefined) {
+      url.searchParams.set('traceparent', trace)
+    }
+
+    return url
+  }
+
+  socketUrlOf(path: string): URL {
+    const url = this.urlOf(path)
+    url.protocol = url.protocol.replace('http', 'ws')
+    return url
+  }
+
+  openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
+    return this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
+  }
+
+  closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
+    const { sockets } = this.client
+    if (sockets === undefined) {
+      socket.close(code)
+    } else {
+      sockets.closeWebSocket(socket, code)
+    }
+  }
+
+  /**
+   * Requests the info once, and caches it. Direct connections and some features need it, but
+   * sending the first message does not.
+   */
+  readonly fetchInfo = lazy(() => this.refreshInfo())
+
+  /** Requests the info, bypassing the cache, and updates `info` and `infoError`. */
+  async refreshInfo(timeout = AbortSignal.timeout(INFO_TIMEOUT_MS)): Promise<EdgeInfo> {
+    const { identity, closed } = this.client
+    const url = this.urlOf('v1/bootstrap')
+
+    // The response includes a signed ticket, which the edge's statistics of direct connection
+    // attempts use. It is valid only for the connection id that we name here.
+    url.searchParams.set('tab', identity.connectionId)
+
+    // We send the request before we load the code that reads the response, which saves the first
+    // direct connection a round trip. That code reports a failed request.
+    const send = this.client.fetch ?? fetch
+    const response = send(url, { signal: closed ? AbortSignal.any([timeout, closed]) : timeout })
+    response.catch(() => {})
+
+    try {
+      const { readEdgeInfo } = await loadRequestCode()
+      this.info = await readEdgeInfo(this, response)
+      this.infoError = undefined
+      return this.info
+    } catch (error) {
+      this.infoError = error as WaypostError
+      throw error
+    }
+  }
+
+  // ---- credentials ------------------------------------------------------------------------------
 
   /**
    * Resolves to the first of these that applies:

@@ -2,16 +2,15 @@
 // there is only one.
 //
 // Every socket reports to `addSocket` when it is accepted, and to `recordOutcome` when it fails.
-// This class then finds out the cause (diagnosis.ts) and informs failover, which may switch to
+// This class then finds out the cause (requests.ts) and informs failover, which may switch to
 // another edge with `moveTo`. The rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sharePending } from '../../../protocol/core/base/promises.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/status-report.ts'
-import { Edge } from './edge.ts'
+import { Edge, loadRequestCode } from './edge.ts'
 import type { EdgeClient } from './edge-client.ts'
-import { loadRequestCode } from './edge-server.ts'
 import type { FailedOutcome, SocketOutcome } from './socket-error.ts'
 
 export interface EdgeEvents {
@@ -37,7 +36,7 @@ export interface EdgeEvents {
   accessInDoubt(): void
 }
 
-/** What failover adds to a client's edges. host/open-failover.ts implements it. */
+/** What failover adds to a client's edges. failover.ts implements it. */
 export interface EdgeFailover {
   /** True once it has begun to check the health of the edges. */
   readonly isRunning: boolean

@@ -4,7 +4,7 @@
 //
 // `#machine` decides when to connect, ping and retry, and `#transport` carries that out. The
 // transport's events and the timer reach the machine through the queue `#inputs`, so that it is
-// never interrupted in the middle of a decision. A *pass* is the edge's credential for this client.
+// never interrupted in the middle of a decision.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -21,11 +21,11 @@ import {
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
-import { watchNetwork } from '../base/page-events.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import { watchNetwork } from '../base/platform.ts'
 import type { Edge } from './edge.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
-import { createInputQueue, type InputQueue, type Wake } from './input-queue.ts'
 import { errorForEndReason } from './socket-error.ts'
 
 export interface FeatureSocketOptions {
@@ -42,7 +42,7 @@ export interface FeatureSocketOptions {
   subprotocols?(pass: string, defaults: string[]): string[]
   /**
    * Set this if the subprotocols carry credentials of the feature. Each renewal of the socket's
-   * access (its *lease*) must present them again, and does so in these headers.
+   * lease must present them again, and does so in these headers.
    */
   readonly leaseHeaders?: Record<string, string>
   /**
@@ -72,6 +72,7 @@ export interface FeatureSocketOptions {
 
 type Input =
   | EdgeSocketInput
+  | { readonly kind: 'wake' }
   | { readonly kind: 'reconnect' }
   | { readonly kind: 'sent'; readonly bytes: number }
 
@@ -88,7 +89,7 @@ export class FeatureSocket {
   readonly #options: FeatureSocketOptions
   readonly #transport: EdgeSocket
   readonly #machine: ReconnectingSocket
-  readonly #inputs: InputQueue<Input>
+  readonly #inputs: MachineRunner<Input, never>
   readonly #stopWatching: (() => void)[]
   /** When each unanswered ping on the current connection was sent. */
   #pingsAtMs: number[] = []
@@ -109,9 +110,7 @@ export class FeatureSocket {
       dispatch,
     })
     this.#machine = this.#createMachine(edges)
-    this.#inputs = createInputQueue<Input>(this.#machine, (input, atMs) =>
-      this.#handleInput(input, atMs),
-    )
+    this.#inputs = this.#createInputQueue()
     this.#stopWatching = [watchNetwork(() => this.networkChanged())]
 
     // A socket that is not pinned to an edge moves when the client fails over.
@@ -249,7 +248,23 @@ export class FeatureSocket {
     })
   }
 
-  #handleInput(input: Input | Wake, atMs: number): void {
+  /** The machine uses callbacks instead of effects, so we need only a runner's queue and timer. */
+  #createInputQueue(): MachineRunner<Input, never> {
+    const machine = this.#machine
+    const machineWithoutEffects = {
+      receive: (input: Input, atMs: number) => {
+        this.#handleInput(input, atMs)
+        return []
+      },
+      get wakeAtMs() {
+        return machine.wakeAtMs === NEVER ? undefined : machine.wakeAtMs
+      },
+    }
+
+    return new MachineRunner<Input, never>(machineWithoutEffects, () => {})
+  }
+
+  #handleInput(input: Input, atMs: number): void {
     const machine = this.#machine
 
     switch (input.kind) {

@@ -1,10 +1,10 @@
-// An edge that checks its users keeps each socket open only for a limited time, its *lease*. This
-// file renews a lease with an HTTP request, in which the edge checks the user again.
+// Renews a socket's lease with an HTTP request, in which the edge checks the user again.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
-import { type CredentialedEdge, fetchFromEdge, readDenial } from './edge-fetch.ts'
+import type { Edge } from './edge.ts'
+import { fetchFromEdge, readDenial } from './edge-fetch.ts'
 
 /**
  * Initial and maximum backoff after a failed renewal. The initial delay is small, because a lease
@@ -19,7 +19,7 @@ const RETRY_MAX_MS = 5_000
 const REQUEST_TIMEOUT_MS = 5_000
 
 export interface LeasedSocket {
-  readonly edge: CredentialedEdge
+  readonly edge: Edge
   readonly path: string
   /** The room, topic or document that the token must cover, if any. */
   readonly scope: string | undefined

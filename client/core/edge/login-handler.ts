@@ -1,7 +1,4 @@
 // Reads the answers of the application's login handler, which come from `backend.authorize()`.
-//
-// If a user is logged in, the answer is a *grant*, which has the user's id and network, and a
-// token.
 
 import type {
   LoginFailure,
@@ -12,8 +9,6 @@ import type {
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
-
-export type { Auth }
 
 const CHECK_ROUTE_HINT = 'Check the route that `auth` names. It must accept POST.'
 

@@ -1,6 +1,5 @@
-// Sends a request to the *login handler*, the application's route that says who is logged in. This
-// file is not loaded on demand, so that the first request is under way while
-// login-handler.ts, which reads the answers, is still downloading.
+// Sends a request to the login handler. This file is not loaded on demand, so that the first
+// request is under way while login-handler.ts, which reads the answers, is still downloading.
 
 import type { LoginRequest } from '../../../protocol/core/access/login.ts'
 import type { ClientOptions } from '../api.ts'

@@ -92,7 +92,6 @@ function unreachableError(edge: URL, cause: unknown): WaypostError {
   return new WaypostError('edge-unreachable', message, { cause, hint: recorded?.hint })
 }
 
-/** Explains why we have no *pass*, the credential that admits us to the edge. */
 function noPassError(room: string, cause: unknown): WaypostError {
   if (cause instanceof WaypostError) {
     return cause

@@ -1,6 +1,5 @@
 // Gets tokens from the application's `token()` callback, and caches the latest token for each room
-// and each document. A *token* tells the edge who the user is and what the user may do. It is sent
-// as a suffix of the *pass*, which is the edge's own credential for this client.
+// and each document.
 //
 // If `token()` fails, we assume that the failure is temporary and reject with `edge-unreachable`,
 // so callers retry with their own backoff. A refusal (status 401 or 403, or a `not-allowed` error)
@@ -22,7 +21,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted, sharePending, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ClientOptions } from '../api.ts'
-import type { TokenProvider } from './token-provider.ts'
+import type { TokenProvider } from './edge-client.ts'
 
 type TokenSource = NonNullable<ClientOptions['token']>
 

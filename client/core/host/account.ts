@@ -1,20 +1,21 @@
 // Tells features who the client's user is. `getAccount` gives them the client's login.
-// `getReplacement` deals with changes of the user's *identity*, the key pair by which peers know
-// the client: `users` replaces a stolen identity, and `documents` reads what a former one owned.
+// `getReplacement` deals with changes of the user's identity: `users` replaces a stolen one, and
+// `documents` reads what a former one owned.
 
+import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, ReadyWaypost } from '../api.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import { getClient } from '../client.ts'
 import type { ReplaceOption } from '../client-parts.ts'
-import { redeemVoucher } from '../edge/voucher.ts'
+import type { Auth } from '../edge/login-request.ts'
+import { type PassIssuer, postPassRequest } from '../edge/pass-request.ts'
 import type { Identity } from '../identity/identity.ts'
-import type { Login } from '../identity/login.ts'
-import type { IdentityLifecycle, OpenIdentity } from '../identity/open-identity.ts'
+import type { IdentityLifecycle, Login, OpenIdentity } from '../identity/open-identity.ts'
 import type { FeatureHost, FeatureIdentity } from './feature-host.ts'
-import { getFeatureName } from './feature-registry.ts'
-import { toFeatureIdentity } from './own-identity.ts'
+import { getFeatureName, toFeatureIdentity } from './feature-registry.ts'
 
-export interface Account {
+interface Account {
   /** True if the application has passed `token` or `auth` to `createClient()`. */
   readonly hasToken: boolean
   /** Set if the application has passed `auth` to `createClient()`. */
@@ -22,8 +23,8 @@ export interface Account {
   /** Set if the application has passed `replace` to `createClient()`. */
   readonly replaceOption: ReplaceOption | undefined
   /**
-   * Gets a pass, the edge's credential for this client, without proof of work. The voucher comes
-   * from `vouchFor()`. Rejects with `not-allowed` if the edge refuses it.
+   * Gets a pass without proof of work. The voucher comes from `vouchFor()`. Rejects with
+   * `not-allowed` if the edge refuses it.
    */
   redeemVoucher(voucher: string): Promise<void>
   /** Sets `waypost.userId`. */
@@ -36,7 +37,7 @@ export interface Account {
   close(error?: WaypostError): Promise<void>
 }
 
-export interface IdentityReplacement {
+interface IdentityReplacement {
   /** The identities that this client's identity has replaced on this device. */
   readonly former: readonly Identity[]
   /** Wraps a former or future identity in the same interface as `host.self`. */
@@ -83,4 +84,39 @@ export function getReplacement(host: FeatureHost): IdentityReplacement {
       return parts.connectAgain({ identity, replace })
     },
   }
+}
+
+/**
+ * Requests a pass with a voucher, which is a challenge that demands no proof of work. If the edge
+ * refuses the voucher, this rejects instead of doing that work.
+ */
+export async function redeemVoucher(edge: PassIssuer, voucher: string): Promise<void> {
+  const isVoucher = challengeFromText(voucher)?.bits === 0
+  if (!isVoucher) {
+    throw new TypeError('redeemVoucher: the second argument must be a voucher from vouchFor()')
+  }
+
+  edge.setChallenge(voucher)
+
+  const body = await edge.signRequest({})
+  const { pass, code } = await postPassRequest(edge, body)
+  if (pass !== undefined) {
+    return
+  }
+
+  const hint =
+    'A voucher is valid for ten minutes, for one peer id, and at the edge and network that issued it.'
+  throw new WaypostError('not-allowed', `${edge.url.origin} refused the voucher (${code})`, {
+    cause: code,
+    hint,
+  })
+}
+
+/**
+ * Ends all of a user's logins through the login handler alone. It needs no device, token or budget,
+ * so a thief has nothing with which to prevent it.
+ */
+export async function signOutWithoutClient(auth: Auth): Promise<void> {
+  const { endAllLogins } = await loadCode(() => import('./login.ts'))
+  await endAllLogins(auth)
 }

@@ -7,6 +7,7 @@
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -17,15 +18,17 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
-import { getClientHandle } from '../client-handle.ts'
-import type { PendingClient } from '../edge/pending-client.ts'
+import { type ClientHandle, getClientHandle } from '../client-handle.ts'
+import { allowsOfflineStart, awaitAnswer } from '../edge/login-handler.ts'
+import type { FirstRequest } from '../edge/login-request.ts'
 import { watchIdentityEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
+import { formatUser, parseUser, toIdentityName } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
+import { isOutdated, storageOfKey } from '../identity/key-storage.ts'
 import { openSuite } from '../identity/open-suite.ts'
-import { type Storage, storageOfFeature } from '../identity/storage.ts'
-import { predictIdentityName, predictNetwork, willStartAs } from './expected-identity.ts'
+import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
@@ -99,7 +102,7 @@ export function ignoreStorageFailure(error: unknown): undefined {
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
 async function decryptStorage(
-  pending: PendingClient,
+  pending: ClientHandle,
   name: string,
   database: Database,
   feature: string,
@@ -157,4 +160,90 @@ function storageCryptography(): StorageCrypto {
   }
 
   return { subtle, suite }
+}
+
+// ---- predicting the identity --------------------------------------------------------------------
+//
+// We must never show data that the client would withhold, so we predict which stored identity it is
+// going to open. With `auth`, a page has at once asked the login handler who is logged in, and
+// `loginRequest` is that request.
+
+/**
+ * Resolves to the name under which the identity is stored. Resolves to undefined if there is none,
+ * or if it is about to be replaced or needs a passphrase.
+ */
+async function predictIdentityName({
+  options: { identity, replace },
+  loginRequest,
+}: ClientHandle): Promise<string | undefined> {
+  if (replace !== undefined) {
+    return undefined
+  }
+
+  // We expect the user who was last logged in on this device.
+  if (loginRequest !== undefined) {
+    const { previousUser } = loginRequest
+    return previousUser === undefined ? undefined : toIdentityName(parseUser(previousUser))
+  }
+
+  if (typeof identity === 'string') {
+    return identity
+  }
+
+  const needsPassphrase = identity?.passphrase !== undefined
+  return needsPassphrase ? undefined : identity?.name
+}
+
+/** With `auth`, we expect the network of the user who was last logged in on this device. */
+function predictNetwork({ options, loginRequest }: ClientHandle): string {
+  const previousUser = loginRequest?.previousUser
+  return previousUser === undefined
+    ? (options.network ?? DEFAULT_NETWORK)
+    : parseUser(previousUser).network
+}
+
+/**
+ * Resolves to true if the client is going to accept the stored identity. The edge must not have
+ * refused its key, and its user must still have access on this device.
+ */
+async function willStartAs(
+  { options, loginRequest }: ClientHandle,
+  id: PeerId,
+  identityStorage: Storage,
+): Promise<boolean> {
+  const { network = DEFAULT_NETWORK } = options
+  const [isKeyOutdated, hasAccess] = await Promise.all([
+    isOutdated(identityStorage, id),
+    loginRequest ? willLogInAs(loginRequest, id) : isStillEnrolled(identityStorage, id, network),
+  ])
+
+  return hasAccess && !isKeyOutdated
+}
+
+/** The feature `users` leaves a mark when it learns that the user has removed this device. */
+async function isStillEnrolled(storage: Storage, id: PeerId, network: string): Promise<boolean> {
+  const usersStorage = storageOfFeature(await storageOfKey(storage, id), 'users', network)
+  return (await usersStorage.get(DEVICE_REMOVED_KEY)) === undefined
+}
+
+/**
+ * Mirrors `logIn` in login.ts, which starts as the last user if the server is unreachable.
+ */
+async function willLogInAs(request: FirstRequest, id: PeerId): Promise<boolean> {
+  try {
+    const answer = await awaitAnswer(request)
+
+    // The answer describes a user, or else it is a word that means that nobody is logged in.
+    const isSignedOut = typeof answer === 'string'
+    if (isSignedOut) {
+      return false
+    }
+
+    // The server does not always name the id of the user's identity.
+    const isLastUser = formatUser(answer) === request.previousUser
+    const isSameIdentity = (answer.id ?? id) === id
+    return isLastUser && isSameIdentity
+  } catch (error) {
+    return allowsOfflineStart(error)
+  }
 }

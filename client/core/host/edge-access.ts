@@ -1,56 +1,12 @@
-// An edge as features see it: how to send requests and open sockets to it.
+// Implements `host.edge`, through which a feature sends requests and opens sockets to an edge.
 
 import type { Edge } from '../edge/edge.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
-import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
-import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
+import { FeatureSocket } from '../edge/feature-socket.ts'
 import type { Links } from '../link/links.ts'
-
-export interface EdgeAccess {
-  readonly url: URL
-  /**
-   * The reason why requests to this edge currently fail, if it is known. That is the error from
-   * getting a token, or else from the last `info()`, or else from the last other request.
-   */
-  readonly problem: Error | undefined
-  /**
-   * True if the client's edges appear to restrict access. In that case, assume that a peer has no
-   * rights until a room has reported them.
-   */
-  readonly checksAccess: boolean
-  /**
-   * The clock for timestamping signed records and checking their expiry. All of the client's edges
-   * share it.
-   */
-  readonly clock: EdgeClock
-  /**
-   * Resolves to the edge's description of itself, which is cached. Resolves to undefined if the
-   * request fails, and `problem` then says why.
-   */
-  info(): Promise<EdgeInfo | undefined>
-  /**
-   * Sends a request to the given path, scoped to this client's network. By default, only writes
-   * carry the pass, which identifies this client. Rejects if the edge does not respond.
-   */
-  fetch(path: string, init?: EdgeRequest): Promise<Response>
-  /**
-   * Returns a WebSocket that reconnects by itself. Call its `start()` to connect, and its `close()`
-   * when done.
-   *
-   * @example
-   * const socket = host.edge.createSocket({
-   *   path: `v1/polls/${name}`,
-   *   room: name,
-   *   onMessage: (bytes) => (isWelcome(bytes) ? socket.markAccepted(PING_MS) : poll.read(bytes)),
-   *   onLost: () => poll.setState('offline'),
-   *   onEnd: (error) => poll.close(error),
-   * })
-   * socket.start()
-   */
-  createSocket(options: FeatureSocketOptions): FeatureSocket
-}
+import type { EdgeAccess } from './feature-host.ts'
 
 interface EdgeContext {
   readonly edges: Edges

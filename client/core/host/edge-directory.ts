@@ -6,8 +6,8 @@ import { getClient } from '../client.ts'
 import { mayUseDiscoveredEdges } from '../edge/discovered-edges.ts'
 import type { Edge } from '../edge/edge.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
-import { createEdgeAccess, type EdgeAccess } from './edge-access.ts'
-import type { FeatureHost } from './feature-host.ts'
+import { createEdgeAccess } from './edge-access.ts'
+import type { EdgeAccess, FeatureHost } from './feature-host.ts'
 
 export interface EdgeDirectory {
   /** The edges that the application passed to `createClient()`. */
@@ -57,8 +57,8 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
 
 /** Implements `EdgeDirectory.recommend`. */
 export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
-  // A *closed* edge admits only users with a token. Its clients ignore recommendations, because a
-  // third party's edge would admit users whom it refuses.
+  // The clients of a closed edge ignore recommendations, because a third party's edge would admit
+  // users whom it refuses.
   const hasClosedEdge = edges.configured.some(({ info }) => info?.checksAccess)
   if (!mayUseDiscoveredEdges(edges.client) || hasClosedEdge) {
     return false

@@ -1,21 +1,21 @@
 // What a feature sees of a client. A feature gets its host from `getFeatureHost(waypost, 'name')`.
 //
 // The few features that change how the client itself works also use ../internals.ts.
-//
-// An *endpoint* is one running client of a peer, such as a tab. It has the peer's `id`, and a
-// `connectionId` of its own. A *link* is the encrypted connection to it.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ReadyWaypost } from '../api.ts'
 import type { Endpoint, PeerId } from '../base/endpoint.ts'
+import type { EdgeClock } from '../edge/edge-clock.ts'
+import type { EdgeRequest } from '../edge/edge-fetch.ts'
+import type { FeatureSocket, FeatureSocketOptions } from '../edge/feature-socket.ts'
+import type { EdgeInfo } from '../edge/requests.ts'
+import type { Tracer } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { WaypostStream } from '../streams/stream.ts'
-import type { Tracer } from '../tracer.ts'
-import type { EdgeAccess } from './edge-access.ts'
 
 export interface FeatureHost {
   /**
@@ -130,6 +130,51 @@ export interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'sha
   readonly waitsForKeys?: boolean
   /** If true, `onAbsent` reports a peer that lacks the feature. Only for reliable messages. */
   readonly wantsAbsenceNotice?: boolean
+}
+
+/** How a feature sends requests and opens sockets to one edge. */
+export interface EdgeAccess {
+  readonly url: URL
+  /**
+   * The reason why requests to this edge currently fail, if it is known. That is the error from
+   * getting a token, or else from the last `info()`, or else from the last other request.
+   */
+  readonly problem: Error | undefined
+  /**
+   * True if the client's edges appear to restrict access. In that case, assume that a peer has no
+   * rights until a room has reported them.
+   */
+  readonly checksAccess: boolean
+  /**
+   * The clock for timestamping signed records and checking their expiry. All of the client's edges
+   * share it.
+   */
+  readonly clock: EdgeClock
+  /**
+   * Resolves to the edge's description of itself, which is cached. Resolves to undefined if the
+   * request fails, and `problem` then says why.
+   */
+  info(): Promise<EdgeInfo | undefined>
+  /**
+   * Sends a request to the given path, scoped to this client's network. By default, only writes
+   * carry the pass, which identifies this client. Rejects if the edge does not respond.
+   */
+  fetch(path: string, init?: EdgeRequest): Promise<Response>
+  /**
+   * Returns a WebSocket that reconnects by itself. Call its `start()` to connect, and its `close()`
+   * when done.
+   *
+   * @example
+   * const socket = host.edge.createSocket({
+   *   path: `v1/polls/${name}`,
+   *   room: name,
+   *   onMessage: (bytes) => (isWelcome(bytes) ? socket.markAccepted(PING_MS) : poll.read(bytes)),
+   *   onLost: () => poll.setState('offline'),
+   *   onEnd: (error) => poll.close(error),
+   * })
+   * socket.start()
+   */
+  createSocket(options: FeatureSocketOptions): FeatureSocket
 }
 
 export interface Diagnostics {

@@ -1,33 +1,42 @@
 // Connects features to one client, in both directions:
 //
 // - Features call the functions at the top of this file, above all `getFeatureHost`.
-// - The client calls its `FeatureRegistry`, which it knows as `client.features`. The registry
-//   passes each event on to the features, or to the helper that is responsible for it.
-//
-// A *link* is the connection to one *endpoint*, which is a running client of a peer.
+// - The client calls its `FeatureRegistry`, which it knows as `client.features`, and which passes
+//   each event on to the features.
 
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
+import { LINK_OVERHEAD_BYTES, STRANGER_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import type { FeatureName } from '../base/missing-feature.ts'
+import { oncePerMicrotask } from '../base/machine-runner.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { FeatureStatus } from '../base/status-report.ts'
+import { rejectAndCount } from '../channels/messages.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import type { ClientFeatures, ListingRoom, SendListener } from '../client-features.ts'
 import { getClientHandle } from '../client-handle.ts'
+import type { ClientParts } from '../client-parts.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
-import type { Extensions } from '../extensions.ts'
+import type {
+  ClientFeatures,
+  Extensions,
+  FeatureName,
+  ListingRoom,
+  SendListener,
+} from '../extensions.ts'
+import { featureSecret } from '../identity/feature-secret.ts'
+import type { Identity } from '../identity/identity.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
-import type { PeerLink } from '../link/peer-link.ts'
-import { EarlyMessages } from './early-messages.ts'
+import { ALL_DENIED, type PeerLink } from '../link/peer-link.ts'
+import type { RoomView } from '../room/room-view.ts'
 import { createEdgeAccess } from './edge-access.ts'
-import type { FeatureHost } from './feature-host.ts'
+import type { FeatureHost, FeatureIdentity } from './feature-host.ts'
 import { PeerDispatcher } from './feature-peers.ts'
-import { updateUnapproved, verifyAllMembers, verifyMember } from './impostors.ts'
 import { ensureMeter } from './link-measurements.ts'
-import { toFeatureIdentity } from './own-identity.ts'
 import { createRouterPort } from './router-port.ts'
 
 const featureNames = new WeakMap<FeatureHost, string>()
@@ -86,14 +95,31 @@ export function getRegistry(client: WaypostClient): FeatureRegistry {
   return registry
 }
 
+/** Maximum total size of the messages that we hold for one sender. */
+const BYTES_PER_SENDER_MAX = 65_536
+
+interface HeldMessage {
+  readonly bytes: Uint8Array
+  readonly via: Via
+  /** Acknowledges or rejects the message to its sender. */
+  readonly handling: Handling
+}
+
+interface WaitingSender {
+  readonly messages: HeldMessage[]
+  readonly timer: ReturnType<typeof setTimeout>
+  /** Includes the messages that were rejected for exceeding the limit. */
+  totalBytes: number
+}
+
 class FeatureRegistry implements ClientFeatures {
   readonly extensions: Extensions = {}
+  readonly peers: PeerDispatcher
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
   readonly #hosts = new Map<string, FeatureHost>()
-  readonly #peers: PeerDispatcher
-  readonly #earlyMessages: EarlyMessages
+  readonly #waitingSenders = new Map<PeerLink, WaitingSender>()
   readonly #clock: EdgeClock
   readonly #closing = new AbortController()
   /** The failure that has closed the client, if any. */
@@ -109,8 +135,7 @@ class FeatureRegistry implements ClientFeatures {
   constructor(client: WaypostClient) {
     this.#client = client
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
-    this.#earlyMessages = new EarlyMessages(client)
-    this.#peers = new PeerDispatcher(client)
+    this.peers = new PeerDispatcher(client)
 
     for (const link of client.links.all.values()) {
       ensureMeter(link, client)
@@ -154,7 +179,7 @@ class FeatureRegistry implements ClientFeatures {
       waypost: client.api,
       self: toFeatureIdentity(parts, parts.identity, name),
       suite: parts.suite,
-      peers: this.#peers.addFeature(name),
+      peers: this.peers.addFeature(name),
       storage: storageOfFeature(parts.storage, name, parts.network),
       edge: createEdgeAccess({ edges: parts.edges, links, clock: this.#clock }),
       report: {
@@ -236,36 +261,19 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  receive(from: Endpoint, message: Uint8Array): boolean {
-    return this.#peers.receive(from, message)
-  }
-
-  receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void {
-    this.#peers.receiveAbsenceNotice(from, message)
-  }
-
-  /** Holds an application's message until its sender appears in one of the application's rooms. */
-  holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    if (this.#closing.signal.aborted) {
-      handling.reject('unwanted')
-    } else {
-      this.#earlyMessages.hold(from, bytes, via, handling)
-    }
-  }
-
   pathChanged(link: PeerLink): void {
     ensureMeter(link, this.#client)
 
     // A link becomes visible when its endpoint appears in one of the application's rooms.
     if (link.isVisible) {
-      this.#earlyMessages.release(link)
+      this.#releaseMessages(link)
     }
 
     for (const listener of this.#linkListeners) {
       listener(link)
     }
 
-    this.#peers.pathChanged(link)
+    this.peers.pathChanged(link)
   }
 
   membersChanged(): void {
@@ -274,21 +282,103 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  // ---- members whose key is not their user's ----------------------------------------------------
+  // ---- messages that come before their sender ---------------------------------------------------
+  //
+  // A sender may learn of a shared room before we do, and write to us at once over a link that a
+  // feature has opened. We deliver such messages when the link becomes visible, or reject them if
+  // that takes too long.
 
-  // The client calls impostors.ts through this class, so that a page without features does not
-  // download that file.
+  holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
+    if (this.#closing.signal.aborted) {
+      handling.reject('unwanted')
+      return
+    }
 
-  verifyMember(room: ListingRoom, member: KnownMember): void {
-    verifyMember(this.#client, room, member)
+    const sender: WaitingSender = this.#waitingSenders.get(from) ?? {
+      messages: [],
+      timer: setTimeout(() => this.#releaseMessages(from), STRANGER_WAIT_MS),
+      totalBytes: 0,
+    }
+
+    this.#waitingSenders.set(from, sender)
+    sender.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
+
+    if (sender.totalBytes > BYTES_PER_SENDER_MAX) {
+      rejectAndCount(this.#client, { handling }, 'unwanted')
+    } else {
+      sender.messages.push({ bytes: bytes.slice(), via, handling })
+    }
   }
+
+  /**
+   * Ends the wait for a sender, because it has become visible, its time is up, or we are closing.
+   * Its messages are delivered if it is visible, and rejected otherwise.
+   */
+  #releaseMessages(from: PeerLink): void {
+    const sender = this.#waitingSenders.get(from)
+    if (sender === undefined) {
+      return
+    }
+
+    this.#waitingSenders.delete(from)
+    clearTimeout(sender.timer)
+
+    for (const { bytes, via, handling } of sender.messages) {
+      if (from.isVisible) {
+        this.#client.receive(from, 'messages', bytes, via, handling)
+      } else {
+        rejectAndCount(this.#client, { handling }, 'unwanted')
+      }
+    }
+  }
+
+  // ---- impostors --------------------------------------------------------------------------------
+  //
+  // For each member, the edge states an access: which user it is, and what it may do. If the
+  // member's key is not that user's, we replace its access with one that has no user and no rights,
+  // and list it in `room.unapproved`. The application sees that milder word, because the member may
+  // be the real user with a new key.
 
   verifyAllMembers(): void {
-    verifyAllMembers(this.#client)
+    for (const { members, connection } of this.#client.rooms.all) {
+      for (const member of members) {
+        this.verifyMember(connection, member)
+      }
+    }
   }
 
+  verifyMember(room: ListingRoom, member: KnownMember): void {
+    const { access } = member
+    if (access === undefined) {
+      return
+    }
+
+    // An impostor's access keeps the edge's original in `stated`. We always judge the original.
+    // Until the feature `users` has loaded, we know no keys, and no key counts as wrong.
+    const stated = access.stated ?? access
+    const isImpostor =
+      stated.userId !== undefined &&
+      (this.extensions.isImpostor?.(stated.userId, member.id) ?? false)
+    const wasImpostor = access.isImpostor ?? false
+    if (isImpostor === wasImpostor) {
+      return
+    }
+
+    member.access = isImpostor ? { denied: ALL_DENIED, user: '', isImpostor, stated } : stated
+    room.machine.roster.access.set(member.connectionId, member.access)
+
+    // Update which members the application sees. We defer that, because the room may be in the
+    // middle of announcing its members.
+    queueMicrotask(() => this.#client.rooms.views.get(room.name)?.tracker.refilter())
+  }
+
+  /** An update scans all members, so one for every arrival would make joining quadratic. */
   updateUnapproved(roomName: string, member: KnownMember): void {
-    updateUnapproved(this.#client, roomName, member)
+    const view = this.#client.rooms.views.get(roomName)
+    if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
+      const scheduleUpdate = getUpdateScheduler(view)
+      scheduleUpdate()
+    }
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -296,7 +386,11 @@ class FeatureRegistry implements ClientFeatures {
   /** Tells the features that the client is closing. */
   abort(error?: WaypostError): void {
     this.#error = error
-    this.#earlyMessages.close()
+
+    for (const link of this.#waitingSenders.keys()) {
+      this.#releaseMessages(link)
+    }
+
     this.#closing.abort(error ?? new WaypostError('closed', 'this Waypost is closed'))
   }
 
@@ -306,5 +400,64 @@ class FeatureRegistry implements ClientFeatures {
     // Every feature gets to finish before a failure is reported.
     await Promise.allSettled(saving)
     await Promise.all(saving)
+  }
+}
+
+/**
+ * Each view has one function that schedules an update of `view.unapproved`, which the application
+ * reads as `room.unapproved`. Calls in quick succession share one update, in a microtask.
+ */
+const getUpdateScheduler = /* @__PURE__ */ oncePer((view: RoomView) =>
+  oncePerMicrotask(() => {
+    const unapproved = view.activeRoom.members
+      .filter(({ access }) => access?.isImpostor)
+      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.stated?.userId }))
+
+    if (JSON.stringify(unapproved) !== JSON.stringify(view.unapproved)) {
+      view.unapproved = unapproved
+      view.shared.emit('unapproved')
+    }
+  }),
+)
+
+/**
+ * Builds `host.self`. It leaves out the core's secrets, and its key refuses to sign in the core's
+ * signature contexts, so that a feature cannot sign a link's keys or a request for a pass.
+ */
+export function toFeatureIdentity(
+  { suite, network, isPersistent }: ClientParts,
+  identity: Identity,
+  feature: string,
+): FeatureIdentity {
+  const { sessionSecret, connectionKey, featureKey, key, ...publicFields } = identity
+
+  // An ephemeral identity has no feature key, and its secrets need not outlive the client.
+  const rootSecret = featureKey ?? suite.random(32)
+
+  return {
+    ...publicFields,
+    network,
+    isPersistent,
+    key: {
+      publicKey: key.publicKey,
+      preimage: key.preimage,
+      sign: async (context, message) => {
+        throwIfReserved(context)
+        return key.sign(context, message)
+      },
+      signCompact: async (context, message) => {
+        throwIfReserved(context)
+        return key.signCompact(context, message)
+      },
+    },
+    secret: (use) => featureSecret(suite, rootSecret, { feature, network, use }),
+  }
+}
+
+function throwIfReserved(context: Uint8Array): void {
+  if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context))) {
+    throw new RangeError(
+      'sign: this context is reserved for the core; define a separate context for the feature',
+    )
   }
 }

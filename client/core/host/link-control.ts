@@ -1,18 +1,17 @@
-// A client's links, for features that decide which peers it connects to.
-//
-// An *endpoint* is one running client of a peer, and a *link* is our encrypted connection to it. A
-// link has one or more *paths*: a direct WebRTC connection, the relay of a room, or a *circuit*,
-// in which a third peer (the *forwarder*) relays it.
+// A client's links, for features that decide which peers it connects to, and how.
 
+import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import { oncePer } from '../base/once-per.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { Circuit, type Forward } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import type { PeerLinkSettings } from '../link/send-options.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getRegistry } from './feature-registry.ts'
+import { measureLinkQuality } from './link-measurements.ts'
 
-export interface LinkControl {
+interface LinkControl {
   readonly all: readonly LinkView[]
   /** Returns the link to an endpoint, or to the peer's best endpoint. */
   find(target: Endpoint | PeerId): LinkView | undefined
@@ -63,7 +62,7 @@ export interface CircuitEnd {
   close(): void
 }
 
-export interface LinkView {
+interface LinkView {
   readonly endpoint: Endpoint
   /** True if the link has a carrier and keys, so that a message can be sent now. */
   readonly isReachable: boolean
@@ -155,4 +154,54 @@ function isLinkUsed(link: PeerLink, { rooms, streams }: WaypostClient): boolean 
   const hasStreams = (streams?.count(link) ?? 0) > 0
 
   return link.isVisible || isUsedByRoom || hasStreams
+}
+
+// ---- settings and measurements ------------------------------------------------------------------
+//
+// The feature `connections` uses these to share out bandwidth and to choose forwarders.
+
+interface LinkTuning {
+  /** Applies validated settings to all current and future links. */
+  configure(settings: PeerLinkSettings): void
+  /**
+   * Returns what has been measured on the link's current path. The relay has no jitter or loss,
+   * because it is not pinged.
+   */
+  getQuality(endpoint: Endpoint): LinkQuality
+  readonly activity: LinkActivity
+}
+
+/** A snapshot of how the client uses its links. Times are readings of `nowMs`. */
+interface LinkActivity {
+  /** When this client last sent an unreliable message. */
+  readonly datagramAtMs: number
+  /** When the application last sent anything on a channel of an open room, or of the client. */
+  readonly messageAtMs: number
+  /** True while a feature has latency-sensitive traffic of its own, such as a call. */
+  readonly isRealtime: boolean
+}
+
+export function getLinkTuning(host: FeatureHost): LinkTuning {
+  const { channels, features, links, rooms } = getClient(host.waypost)
+
+  return {
+    configure: (settings) => {
+      Object.assign(links.settings, settings)
+      // The new settings may let a link send now, or change its next deadline.
+      for (const link of links.all.values()) {
+        link.wake()
+      }
+    },
+    getQuality: (endpoint) => measureLinkQuality(links.findByEndpoint(endpoint)),
+    get activity() {
+      const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
+      const roomTimes = [...rooms.views.values()].map((view) => view.channels.sentAtMs)
+
+      return {
+        datagramAtMs: Math.max(0, ...datagramTimes),
+        messageAtMs: Math.max(channels.sentAtMs, ...roomTimes),
+        isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
+      }
+    },
+  }
 }

@@ -1,6 +1,5 @@
 // Measures the reliability and bandwidth of a client's links, and lists the links by room. Features
-// use these measurements, and so does the code that reports metrics to the edge. A *link* is the
-// encrypted connection to one running client of a peer.
+// use these measurements, and so does the code that reports metrics to the edge.
 
 import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'

@@ -1,20 +1,27 @@
 // Implements the `open…` functions of features, so that they all share, wait, fail and close in the
 // same way. If an application opens the topic 'news' twice, there are:
 //
-// - one *instance* of the feature's own class, which subscribes to the topic;
+// - one instance of the feature's own class, which subscribes to the topic;
 // - one `Resource`, through which that instance reports its state and events;
-// - two *handles*, one for each call. The resource ends when both have closed.
+// - two handles, one for each call. The resource ends when both have closed.
 //
 // With `shareResource`, the handle exists at once and keeps trying. `openHandle` is for features
 // that resolve to their handle once it is usable, and reject if that takes too long.
 
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Handle, HandleEvents, Waypost } from '../api.ts'
-import { type HandleWithEvents, OpenHandle } from '../base/handles.ts'
+import {
+  delayClose,
+  type HandleWithEvents,
+  OpenHandle,
+  SharedResource,
+  type Starter,
+} from '../base/handles.ts'
+import { oncePer } from '../base/once-per.ts'
 import { type CallLimits, within } from '../base/within.ts'
 import { getClientHandle } from '../client-handle.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName } from './feature-registry.ts'
-import { getResources, Resource, type Settings } from './resource.ts'
 
 const DEFAULT_KEY = 'default'
 
@@ -33,8 +40,7 @@ interface SharingOptions<Events> {
   readonly settingsByValue?: Settings
 }
 
-export interface ShareOptions<Events extends HandleEvents, Instance>
-  extends SharingOptions<Events> {
+interface ShareOptions<Events extends HandleEvents, Instance> extends SharingOptions<Events> {
   /** Calls with the same key share one instance. It begins with the feature's name. */
   readonly key: string
   /**
@@ -100,8 +106,7 @@ function addResource<Events extends HandleEvents>(
   return resource
 }
 
-export interface OpenOptions<Events extends HandleEvents, Instance, Api>
-  extends SharingOptions<Events> {
+interface OpenOptions<Events extends HandleEvents, Instance, Api> extends SharingOptions<Events> {
   /** Calls with the same key share one instance. Without a key, all calls do. */
   readonly key?: string | Promise<string>
   /** The caller's timeout and signal, which apply to opening only. */
@@ -136,45 +141,22 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
 ): Promise<Api & HandleWithEvents<Events>> {
   const { title, limits, parent } = options
   const { timeoutMs, signal } = limits
-  const call = new OpenCall(host, options)
-
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
-  const timeoutError = () => call.explainTimeout(timeoutMs)
 
-  // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
-  return within(`opening ${title}`, { timeoutMs, signal, closed, timeoutError }, (callSignal) =>
-    call.run(callSignal),
+  // A call that is cancelled at once never awaits the key, so we avoid an unhandled rejection.
+  const pendingKey = Promise.resolve(options.key ?? DEFAULT_KEY).then(
+    (key) => `${getFeatureName(host)} ${key}`,
   )
-}
+  pendingKey.catch(() => {})
 
-/** One call of `openHandle`. */
-class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
-  readonly #waypost: Waypost
-  readonly #options: OpenOptions<Events, Instance, Api>
-  readonly #key: Promise<string>
-  /** The resource that this call is waiting for, once it knows which. */
-  #awaitedResource: Resource<Events> | undefined
+  // The feature may know why opening takes so long.
+  let awaitedResource: Resource<Events> | undefined
+  const timeoutError = () => awaitedResource?.timeoutError?.(timeoutMs)
 
-  constructor(host: FeatureHost, options: OpenOptions<Events, Instance, Api>) {
-    this.#waypost = host.waypost
-    this.#options = options
-    this.#key = Promise.resolve(options.key ?? DEFAULT_KEY).then(
-      (key) => `${getFeatureName(host)} ${key}`,
-    )
-
-    // A call that is cancelled before `run` never awaits the key. Avoid an unhandled rejection.
-    this.#key.catch(() => {})
-  }
-
-  /** Returns the feature's own error for a timeout, if it knows why opening takes so long. */
-  explainTimeout(timeoutMs: number | undefined): Error | undefined {
-    return this.#awaitedResource?.timeoutError?.(timeoutMs)
-  }
-
-  /** Adds a handle to the key's resource. The loop repeats if another caller's `create` fails. */
-  async run(signal: AbortSignal): Promise<Api & HandleWithEvents<Events>> {
-    const key = await this.#key
-    const resources = getResources<Events>(this.#waypost)
+  /** The loop repeats if another caller's `create` fails. */
+  async function open(callSignal: AbortSignal): Promise<Api & HandleWithEvents<Events>> {
+    const key = await pendingKey
+    const resources = getResources<Events>(host.waypost)
 
     for (;;) {
       // `whenReleased` is set once a resource has begun to end. It must finish before we reopen it.
@@ -182,16 +164,16 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
         await resources.get(key)?.whenReleased
       }
 
-      signal.throwIfAborted()
+      callSignal.throwIfAborted()
 
-      const existing = findResource(this.#waypost, key, this.#options)
-      const resource = existing ?? addResource(this.#waypost, key, this.#options)
-      this.#awaitedResource = resource
-      const handle = this.#addHandle(resource, signal)
+      const existing = findResource(host.waypost, key, options)
+      const resource = existing ?? addResource(host.waypost, key, options)
+      awaitedResource = resource
+      const handle = addHandle(resource, callSignal, parent)
 
       try {
-        const instance = await resource.createOnce(() => this.#options.create(resource))
-        const api = await this.#options.api(instance, handle)
+        const instance = await resource.createOnce(() => options.create(resource))
+        const api = await options.api(instance, handle)
         resource.setState(resource.state, resource.error, true)
 
         return handle.expose(api)
@@ -210,18 +192,24 @@ class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
     }
   }
 
-  /** The handle closes if the caller gives up on opening it, or if its parent closes. */
-  #addHandle(resource: Resource<Events>, signal: AbortSignal): OpenHandle<Events> {
-    const { parent } = this.#options
-    const handle = new OpenHandle(resource)
+  // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
+  return within(`opening ${title}`, { timeoutMs, signal, closed, timeoutError }, open)
+}
 
-    signal.addEventListener('abort', () => void handle.close())
-    parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
-      signal: handle.signal,
-    })
+/** The handle closes if the caller gives up on opening it, or if its parent closes. */
+function addHandle<Events extends HandleEvents>(
+  resource: Resource<Events>,
+  signal: AbortSignal,
+  parent: Pick<Handle, 'signal' | 'error'> | undefined,
+): OpenHandle<Events> {
+  const handle = new OpenHandle(resource)
 
-    return handle
-  }
+  signal.addEventListener('abort', () => void handle.close())
+  parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
+    signal: handle.signal,
+  })
+
+  return handle
 }
 
 /** Merges both kinds of settings into a form that `===` can compare. */
@@ -235,3 +223,88 @@ function toComparableSettings(
 
   return settings
 }
+
+// ---- resources ----------------------------------------------------------------------------------
+
+/** The options that all handles of a resource must agree on, in a form that `===` can compare. */
+type Settings = Readonly<Record<string, unknown>>
+
+interface ResourceOptions<Events> {
+  readonly title: string
+  readonly events: readonly (keyof Events & string)[]
+  readonly settings: Settings
+  readonly client: Starter
+  onReleased(): void
+}
+
+/**
+ * The feature reports to its handles with the inherited `setState`, `emit` and `end`. The resource
+ * also ends when its last handle closes.
+ */
+export class Resource<Events extends HandleEvents> extends SharedResource<Events> {
+  /**
+   * The feature may set this to clean up at the end. Opening the key again waits for its result.
+   */
+  onEnd?: (error?: WaypostError) => unknown
+  /** The feature's own object, if the resource comes from `shareResource`. */
+  instance: unknown
+  readonly #settings: Settings
+  #creation: Promise<unknown> | undefined
+
+  constructor({ title, events, settings, client, onReleased }: ResourceOptions<Events>) {
+    super(title, events, (error) => this.#release(error, onReleased), client)
+    this.#settings = settings
+  }
+
+  /** Throws if a later caller asks for other settings than the first one did. */
+  checkSettings(requested: Settings): void {
+    for (const [name, value] of Object.entries(requested)) {
+      if (value !== undefined && value !== this.#settings[name]) {
+        throw new TypeError(
+          `${this.title} is already open with another \`${name}\`; pass the same one each time`,
+        )
+      }
+    }
+  }
+
+  /** Runs the first caller's `create`, and shares its result. If it fails, the resource ends. */
+  createOnce<Instance>(create: () => Promise<Instance>): Promise<Instance> {
+    if (this.#creation === undefined) {
+      // Each caller has its own timeout, so this gives up only when the resource ends.
+      this.#creation = within(this.title, { timeoutMs: Infinity, closed: this.closed }, create)
+      this.#creation.catch((error) => {
+        void this.end(error)
+      })
+    }
+
+    return this.#creation as Promise<Instance>
+  }
+
+  async #release(error: WaypostError | undefined, onReleased: () => void): Promise<void> {
+    try {
+      await this.onEnd?.(error)
+    } finally {
+      onReleased()
+    }
+  }
+}
+
+/** Returns a client's resources by key. Each of them stays listed until it has been released. */
+function getResources<Events extends HandleEvents>(
+  waypost: Waypost,
+): Map<string, Resource<Events>> {
+  return getResourceMap(waypost) as Map<string, Resource<Events>>
+}
+
+const getResourceMap = oncePer((waypost: Waypost) => {
+  const resources = new Map<string, Pick<Resource<HandleEvents>, 'end'>>()
+
+  // The resources end as soon as the client starts closing, and the client waits until they have.
+  waypost.signal.addEventListener('abort', () => {
+    for (const resource of [...resources.values()]) {
+      delayClose(waypost, resource.end(waypost.error))
+    }
+  })
+
+  return resources
+})

@@ -1,17 +1,15 @@
-// Clients report metrics to the edge about their *links*, the connections to their peers. This file
-// gives the code that sends those reports access to the client. It is separate from `FeatureHost`,
-// because every client sends reports, and a page without features should not download that host.
+// Gives the code that reports metrics to the edge access to the client. It is separate from
+// `FeatureHost`, because every client sends reports, and a page without features should not
+// download that host.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'
 import type { LinkVia } from '../base/endpoint.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import type { LinkSample } from '../client-features.ts'
-import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
-import type { Extensions } from '../extensions.ts'
+import type { EdgeInfo } from '../edge/requests.ts'
+import type { Extensions, LinkSample, Tracer } from '../extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
-import type { Tracer } from '../tracer.ts'
 import { ensureMeter, listLinksByRoom, type RoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {

@@ -1,8 +1,7 @@
 // Gives a feature access to one of the rooms that the application has joined. The feature can list
 // its members, hide some of them from the application, and time its events about them.
 //
-// A member is an `Endpoint`: one running client of a peer, such as a tab. A `RoomPeer` is the
-// object that the application sees for it.
+// A member is an `Endpoint`, and a `RoomPeer` is the object that the application sees for it.
 
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -88,7 +87,6 @@ export function createRoomAccess(
   name: string,
   view: RoomView | undefined,
 ): RoomAccess {
-  // The machine tracks the room's socket, and the edge's list of members (the roster).
   const getMachine = () =>
     view?.state === 'closed' ? undefined : view?.activeRoom.connection.machine
 

@@ -6,9 +6,9 @@ import type { Via } from '../api.ts'
 import type { PeerId } from '../base/endpoint.ts'
 import { rejectAndCount } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
+import type { MessageParties, RouterPort } from '../extensions.ts'
 import { decodeOrReject, isForClientChannel } from '../incoming.ts'
 import type { Handling } from '../link/handling.ts'
-import type { MessageParties, RouterPort } from '../message-router.ts'
 import { BLOCKED_PREFIX } from '../room/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {

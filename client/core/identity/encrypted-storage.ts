@@ -3,9 +3,6 @@
 //
 // A key is a path such as `outbox/carol/17`. Its *row key* hides the names in that path, but keeps
 // its folders and the order of its numbers, so a range of keys is also a range of rows.
-//
-// A tab that takes over a job from another tab sets a named *fence*. The database then refuses the
-// commits that carry an earlier fence of that name.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'

@@ -1,29 +1,40 @@
-// Opens a persistent identity for a client. The device has one *database* for each identity. To
-// *unlock* the identity is to decrypt its `secrets` (its root and its storage key). That yields a
-// `storage`, the decrypted view of the database. Closing the storage closes the database.
+// Opens a persistent identity for a client, and first creates it if needed. Unlocking it yields a
+// `storage`, the decrypted view of its database. Closing the storage closes the database.
 //
-// The *root* is the seed of the identity's key. A key that the edge has refused is marked as
-// *outdated*, so that the next client asks the application's `secret()` for a new root.
+// A new root is either random, or derived from the result of the application's `secret()`. We also
+// call `secret()` if the stored key is outdated.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { IdentitySecret } from '../api.ts'
+import { checkOptions } from '../base/options.ts'
 import { watchIdentityEnd } from './announcements.ts'
-import { checkIdentityChoice } from './argument-checks.ts'
 import type { Database } from './database.ts'
-import { replaceIdentity, type Successor } from './identity-replacement.ts'
+import {
+  replaceIdentity,
+  SECRET_LOCK,
+  type Successor,
+  switchRootTentatively,
+} from './identity-replacement.ts'
+import { rootFromSecret } from './identity-secret.ts'
+import { isOutdated, readFormerRoots, storeOutdatedMark } from './key-storage.ts'
 import { loadIdentity } from './load-identity.ts'
-import { openDevice } from './open-device.ts'
 import type { IdentityChoice, IdentityLifecycle, OpenIdentity } from './open-identity.ts'
-import { readFormerRoots, storeOutdatedMark } from './root-history.ts'
 import { signOut } from './sign-out.ts'
 import {
+  checkDirectory,
+  checkName,
+  checkPassphrase,
   type IdentityLocation,
+  openDevice,
   readIdentity,
+  storeIdentity,
   type UnlockedIdentity,
+  unlock,
   withUnlocked,
 } from './stored-identity.ts'
-import { unlockOrDerive, unlockOrGenerate } from './unlock-or-create.ts'
 
 // A page downloads all code for persistent identities at once, by importing this file.
 export { identitiesIn } from './identities.ts'
@@ -63,6 +74,36 @@ export async function openPersistentIdentity(
       wipeSecrets(unlocked.secrets)
     }
   }
+}
+
+function checkIdentityChoice(
+  what: string,
+  choice: IdentityChoice,
+): Exclude<IdentityChoice, string> {
+  if (typeof choice === 'string') {
+    checkName(what, choice)
+    return { name: choice }
+  }
+
+  if (typeof choice !== 'object' || choice === null) {
+    throw new TypeError(`${what} must be a name, or { name, secret?, passphrase? }`)
+  }
+
+  checkOptions(what, choice, ['name', 'secret', 'passphrase', 'directory'])
+
+  // A `secret` that is undefined by mistake would silently give each device its own identity.
+  if ('secret' in choice && typeof choice.secret !== 'function') {
+    throw new TypeError(`${what}: secret must be a function, which is called once per device`)
+  }
+
+  checkName(`${what}: name`, choice.name)
+
+  if (choice.passphrase !== undefined) {
+    checkPassphrase(`${what}: passphrase`, choice.passphrase)
+  }
+
+  checkDirectory(what, choice.directory)
+  return choice
 }
 
 /** While a key is being replaced, a second client is given the new identity, already open. */
@@ -135,5 +176,91 @@ export async function markOutdated(options: {
   const storedId = peerIdText(stored.id)
   if (storedId !== unlessId) {
     await withUnlocked(location, ({ storage }) => storeOutdatedMark(storage, storedId))
+  }
+}
+
+// ---- unlocking or creating ----------------------------------------------------------------------
+
+/** Unlocks the stored identity, or creates one with a random key. */
+async function unlockOrGenerate(
+  location: IdentityLocation,
+  database: Database,
+): Promise<UnlockedIdentity> {
+  const stored = await database.identity()
+  if (stored !== undefined) {
+    return unlock(location, database, stored)
+  }
+
+  await storeIdentity(location, database, newSecrets(location.cryptography.suite.random))
+
+  // Read the identity back, because another tab may have stored its own first.
+  return unlock(location, database, await database.identity())
+}
+
+/** Unlocks the stored identity. If it is missing or outdated, first derives it from a secret. */
+async function unlockOrDerive(
+  location: IdentityLocation,
+  database: Database,
+  getSecret: IdentitySecret,
+  signal: AbortSignal,
+): Promise<UnlockedIdentity> {
+  const beforeLock = await unlockIfCurrent(location, database)
+  if (beforeLock) {
+    return beforeLock
+  }
+
+  // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which
+  // may prompt the user. The others then find its result.
+  const releaseLock = await database.lock(SECRET_LOCK, { signal })
+  try {
+    const afterLock = await unlockIfCurrent(location, database)
+    if (afterLock) {
+      return afterLock
+    }
+
+    const { hash } = location.cryptography.suite
+    const root = await orAborted(rootFromSecret(hash, getSecret), signal)
+    await storeRoot(location, database, root)
+
+    return await unlock(location, database, await database.identity())
+  } finally {
+    releaseLock()
+  }
+}
+
+/** Resolves to undefined if the identity is missing or outdated. */
+async function unlockIfCurrent(
+  location: IdentityLocation,
+  database: Database,
+): Promise<UnlockedIdentity | undefined> {
+  const stored = await database.identity()
+  const unlocked = stored && (await unlock(location, database, stored))
+
+  if (unlocked && (await isOutdated(unlocked.storage, unlocked.id))) {
+    wipeSecrets(unlocked.secrets)
+    return undefined
+  }
+
+  return unlocked
+}
+
+/** Stores a derived root, either as a new identity or in place of the outdated root. */
+async function storeRoot(
+  location: IdentityLocation,
+  database: Database,
+  root: Uint8Array,
+): Promise<void> {
+  const stored = await database.identity()
+  if (stored === undefined) {
+    await storeIdentity(location, database, newSecrets(location.cryptography.suite.random, root))
+    return
+  }
+
+  const unlocked = await unlock(location, database, stored)
+  try {
+    // The new root may come from a wrong secret, so the old key's data is kept.
+    await switchRootTentatively({ location, database, unlocked }, root)
+  } finally {
+    wipeSecrets(unlocked.secrets)
   }
 }

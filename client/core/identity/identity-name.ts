@@ -5,7 +5,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
-import { IDENTITY_NAME_LENGTH_MAX } from '../../../protocol/core/identity/storage/limits.ts'
+import { IDENTITY_NAME_LENGTH_MAX } from '../../../protocol/core/identity/storage/identity-record.ts'
 import { requireSubtle } from '../base/platform.ts'
 
 /** The same user id in another network is another user. */

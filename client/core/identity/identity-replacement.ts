@@ -1,7 +1,6 @@
-// Replaces the key of a persistent identity, and keeps its name and its storage. The application
-// supplies a *secret*. It yields a seed called the *root*, which yields the key and its id.
+// Replaces the key of a persistent identity with one from a new secret, and keeps its name and its
+// storage. A replacement has three steps:
 //
-// A replacement has three steps:
 // 1. Store the new root as *attempted*, in case we are interrupted.
 // 2. Let the caller move the user's documents to the new identity, the *successor*.
 // 3. Make the new root the stored one. The old root stays in the storage as a *former* root.
@@ -16,16 +15,16 @@ import type { IdentitySecret } from '../api.ts'
 import { announceNewId, replacedError } from './announcements.ts'
 import type { Database, StoredIdentity } from './database.ts'
 import { rootFromSecret } from './identity-secret.ts'
-import { changesToDeleteOtherKeys } from './key-storage.ts'
-import { loadIdentity } from './load-identity.ts'
-import type { OpenIdentity } from './open-identity.ts'
 import {
   changesForNewKey,
+  changesToDeleteOtherKeys,
   deleteOutdatedMark,
   readAttemptedRoots,
   readFormerRoots,
   storeAttemptedRoot,
-} from './root-history.ts'
+} from './key-storage.ts'
+import { loadIdentity } from './load-identity.ts'
+import type { OpenIdentity } from './open-identity.ts'
 import type { Changes } from './storage.ts'
 import {
   type IdentityLocation,

@@ -1,5 +1,5 @@
-// Calls the application's `secret()`, checks its answer, and derives an identity's *root* from it,
-// which is the seed of all its keys. Devices that get the same secret thus share one identity.
+// Calls the application's `secret()`, checks its answer, and derives an identity's root from it.
+// Devices that get the same secret thus share one identity.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'

@@ -1,7 +1,6 @@
-// How one running client, such as a tab, identifies itself to peers and to the edge.
-//
-// Its *peer id* is a hash of its signing key. Several tabs and devices may have the same key, so
-// each client also has a random *session*, which tells it apart from the others.
+// How one running client identifies itself to peers and to the edge. Several tabs and devices may
+// have the same key, so each client also has a random session, which tells it apart from the
+// others.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'

@@ -8,6 +8,8 @@
 // another tab may have created a new database of the same name, with other keys. To recognize that,
 // each database has an empty object store with a random name, which we compare after reopening.
 
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import {
   type Database,
@@ -21,17 +23,7 @@ import {
   throwDeleted,
   wrapStorageErrors,
 } from './database.ts'
-import {
-  causeName,
-  openExisting,
-  passesConstraints,
-  ROW_STORE,
-  type StoreAction,
-  transact,
-  waitForRequest,
-} from './indexeddb-requests.ts'
 import type { Changes, LockOptions } from './storage.ts'
-import { acquireWebLock } from './web-lock.ts'
 
 const NAME_PREFIX = 'waypost identity '
 const NO_RETRIES = 0
@@ -290,4 +282,142 @@ function toFenceRow({ name, token }: Fence): object {
 function toTokenRowRange({ name }: Fence): IDBKeyRange {
   const prefix = `${FENCE_ROW}${name} `
   return IDBKeyRange.bound(prefix, `${prefix}~`)
+}
+
+// ---- promises for requests, with the workarounds that browsers need -----------------------------
+
+/** The object store that holds all of a database's rows. */
+const ROW_STORE = 'rows'
+
+/**
+ * We retry a failed reopening, because Chromium refuses to open a database while it is deleting the
+ * site's data (December 2026).
+ */
+const REOPEN_RETRIES = 8
+const REOPEN_RETRY_MS = 250
+
+type StoreAction<Result> = (store: IDBObjectStore) => IDBRequest<Result> | undefined
+
+/**
+ * Resolves to the result of the request. A write resolves only when its transaction is complete and
+ * on disk.
+ */
+function transact<Result>(
+  connection: IDBDatabase,
+  mode: IDBTransactionMode,
+  act: StoreAction<Result>,
+): Promise<Result> {
+  const run = (resolve: (result: Result) => void, reject: (problem: unknown) => void) => {
+    const transaction = connection.transaction(ROW_STORE, mode, { durability: 'strict' })
+    transaction.onabort = () => reject(transaction.error)
+
+    try {
+      const request = act(transaction.objectStore(ROW_STORE))
+      const done = () => resolve(request?.result as Result)
+
+      // Chromium completes a committed read before it has loaded values above 64 kB, so a read
+      // waits for its request instead.
+      if (mode === 'readonly' && request) {
+        request.onsuccess = done
+        request.onerror = () => reject(request.error)
+      } else {
+        transaction.oncomplete = done
+      }
+
+      // Commit explicitly. Otherwise a page that closes before all requests have completed would
+      // write nothing, and a frozen page would block other tabs.
+      transaction.commit()
+    } catch (problem) {
+      reject(problem) // A value was too large, for example.
+      transaction.abort()
+    }
+  }
+
+  return wrapStorageErrors('IndexedDB', () => new Promise(run))
+}
+
+/** Resolves to undefined, and creates nothing, if there is no such database. */
+async function openExisting(
+  name: string,
+  retriesLeft = REOPEN_RETRIES,
+): Promise<IDBDatabase | undefined> {
+  const request = indexedDB.open(name)
+
+  // The browser asks for an upgrade only if it has just created the database. We undo that.
+  let isMissing = false
+  request.onupgradeneeded = () => {
+    isMissing = true
+    request.transaction?.abort()
+  }
+
+  try {
+    return await waitForRequest(request)
+  } catch (problem) {
+    if (isMissing) {
+      return undefined
+    }
+
+    if (retriesLeft === 0) {
+      throw problem
+    }
+  }
+
+  await sleep(REOPEN_RETRY_MS)
+  return openExisting(name, retriesLeft - 1)
+}
+
+/** Returns the name of the browser's exception behind a `storage-failed` error. */
+function causeName(problem: unknown): string {
+  return ((problem as WaypostError).cause as DOMException | null)?.name ?? ''
+}
+
+/**
+ * Resolves to false if the transaction was aborted because a key or an indexed value exists
+ * already.
+ */
+async function passesConstraints(transaction: Promise<unknown>): Promise<boolean> {
+  try {
+    await transaction
+    return true
+  } catch (problem) {
+    if (causeName(problem) === 'ConstraintError') {
+      return false
+    }
+
+    throw problem
+  }
+}
+
+function waitForRequest<Result>(request: IDBRequest<Result>): Promise<Result> {
+  return new Promise((resolve, reject) => {
+    request.onsuccess = () => resolve(request.result)
+    request.onerror = () => reject(request.error)
+  })
+}
+
+// ---- locks that all tabs of an origin share -----------------------------------------------------
+
+/** Resolves to a function that releases the lock. Rejects if the signal is aborted before that. */
+function acquireWebLock(
+  name: string,
+  { signal, steal, onLost }: LockOptions & { signal: AbortSignal },
+): Promise<() => void> {
+  const granted = Promise.withResolvers<() => void>()
+  const released = Promise.withResolvers<void>()
+  let isGranted = false
+
+  // The browser holds the lock until the promise from this callback resolves.
+  const hold = () => {
+    isGranted = true
+    granted.resolve(released.resolve)
+    return released.promise
+  }
+
+  // The request can also reject after the lock was granted: when the lock is stolen, or in WebKit
+  // when the page enters the back/forward cache.
+  navigator.locks
+    .request(name, steal ? { steal } : { signal }, hold)
+    .catch((problem) => (isGranted ? onLost?.() : granted.reject(problem)))
+
+  return granted.promise
 }

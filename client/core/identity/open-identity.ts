@@ -1,12 +1,10 @@
-// What a client gets when it opens an identity, and what it must provide in order to sign out.
-//
-// An identity is either *persistent*, and stored on the device, or *ephemeral*. Only a persistent
-// one has a *lifecycle*: it can be replaced by a new key, or deleted by signing out.
+// What a client gets when it opens an identity, and what it must provide in order to sign out. Only
+// a persistent identity has a lifecycle: it can be replaced by a new key, or deleted by signing
+// out.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { IdentitySecret, SignOutOptions } from '../api.ts'
 import type { Identity } from './identity.ts'
-import type { Login } from './login.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
 
@@ -94,4 +92,59 @@ export interface SignOutClient {
   /** Undefined until the first feature opens. */
   readonly features: { readonly extensions: SignOutHooks } | undefined
   close(reason?: WaypostError): Promise<void>
+}
+
+// ---- logins -------------------------------------------------------------------------------------
+//
+// What the core and its features need from the login of a client that was created with `auth`.
+// `LoginSession` implements it, and is loaded only for such a client.
+
+/** What the login handler issues when a user replaces their identity with a new one. */
+export interface NextSecrets {
+  /** Returns the new identity's secret, or throws if the server has no IDENTITY_SECRET. */
+  readonly getSecret: IdentitySecret
+  /**
+   * The secrets of earlier attempts to replace the identity that never finished. Such an attempt
+   * may already have moved some of the user's documents to the identity that it created.
+   */
+  readonly abandoned: readonly string[]
+}
+
+export interface Login {
+  /** The user who is logged in. */
+  readonly userId: string
+  /** True if the application's server derives this user's identity, and so holds its keys. */
+  readonly hasServerSecret: boolean
+
+  /**
+   * Takes the error that has closed the client, and returns the one to show the application. That
+   * is `signed-out` if the user has to log in or connect again, and otherwise the same error.
+   */
+  explain(error: WaypostError | undefined): WaypostError | undefined
+
+  /** Asks the handler to enrol another user, who has never logged in. It may decline. */
+  addUser(userId: string): Promise<void>
+
+  /**
+   * Some actions, such as replacing the identity, are safe only if the handler can end logins.
+   * This rejects if it cannot, and names `action` in the error.
+   */
+  assertRevocable(action: string): Promise<void>
+
+  /** Rejects if the handler is unreachable, or is unable to end this login. */
+  assertCanSignOut(): Promise<void>
+
+  /**
+   * Signs out in three steps:
+   * 1. Makes the same check as `assertCanSignOut`.
+   * 2. Calls `removeDevice`, which can still get tokens for the edge at this point.
+   * 3. Ends the login, and resolves once the handler has confirmed that.
+   */
+  signOut(removeDevice: () => Promise<unknown>): Promise<void>
+
+  /** Ends all of the user's logins, and closes the client. */
+  signOutEverywhere(): Promise<void>
+
+  /** Ends the user's other logins, and lets this one replace the identity. */
+  beginReplacement(options: { readonly wantsSecret: boolean }): Promise<NextSecrets>
 }

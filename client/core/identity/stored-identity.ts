@@ -1,12 +1,8 @@
-// Reads, decrypts and writes the record in which a device stores a persistent identity.
-// identity-manager.ts and the code for backups and replacements build on these functions.
-//
-// The record holds two secrets: the *root*, from which the identity's keys are derived, and the key
-// that encrypts its storage. To *unlock* an identity is to decrypt them, which takes a passphrase
-// only if the user has set one.
+// Finds, decrypts and writes the record in which a device stores a persistent identity. The record
+// holds two secrets: the identity's root, and the key that encrypts its storage.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -14,15 +10,22 @@ import type { Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import {
+  IDENTITY_NAME_LENGTH_MAX,
   type OpenProblem,
   openSecrets,
+  PASSPHRASE_LENGTH_MAX,
   type Secrets,
   sealSecrets,
   wipeSecrets,
 } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import { checkOptions } from '../base/options.ts'
+import { requireSubtle } from '../base/platform.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
 import { encryptedStorage } from './encrypted-storage.ts'
+import { browserDevice } from './indexeddb.ts'
+import { openSuite } from './open-suite.ts'
+import { nodeDevice } from './sqlite.ts'
 import type { Storage } from './storage.ts'
 
 /** Where an identity is stored, and how to open it. */
@@ -188,4 +191,87 @@ function isOpenProblem(result: Secrets | OpenProblem): result is OpenProblem {
 
 export function notFoundError(device: Device, name: string): WaypostError {
   return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
+}
+
+/** Chooses where identities are stored: in IndexedDB in a browser, and in files in Node. */
+export async function openDevice(
+  directory: string | undefined,
+): Promise<Pick<IdentityLocation, 'device' | 'cryptography'>> {
+  checkDirectory('identities', directory)
+  const subtle = requireSubtle('identities')
+  const isBrowser = typeof indexedDB !== 'undefined'
+  if (isBrowser && directory !== undefined) {
+    throw new TypeError('identities: a browser has no directories; leave out the directory')
+  }
+
+  if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks)) {
+    throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
+  }
+
+  const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
+  if (device === undefined) {
+    throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
+  }
+
+  return { device, cryptography: { subtle, suite: await openSuite() } }
+}
+
+// ---- arguments ----------------------------------------------------------------------------------
+//
+// `what` names the call and the argument in error messages.
+
+export function checkName(what: string, name: string): void {
+  if (typeof name !== 'string') {
+    throw new TypeError(`${what} must be a string`)
+  }
+
+  // Any printable ASCII character is allowed, because names are often user ids such as 'auth0|17'
+  // or email addresses.
+  if (name.length > IDENTITY_NAME_LENGTH_MAX || !/^[!-~]+$/.test(name)) {
+    throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
+  }
+}
+
+export function checkPassphrase(what: string, passphrase: string): void {
+  if (typeof passphrase !== 'string') {
+    throw new TypeError(`${what} must be a string`)
+  }
+
+  if (passphrase === '') {
+    throw new RangeError(`${what} must not be empty`)
+  }
+
+  if (passphrase.length > PASSPHRASE_LENGTH_MAX) {
+    throw new RangeError(`${what} must have at most ${PASSPHRASE_LENGTH_MAX} characters`)
+  }
+}
+
+export function checkDirectory(what: string, directory: string | undefined): void {
+  if (directory === undefined) {
+    return
+  }
+
+  if (typeof directory !== 'string') {
+    throw new TypeError(`${what}: the directory must be a string`)
+  }
+
+  if (directory === '') {
+    throw new RangeError(`${what}: the directory must not be empty`)
+  }
+}
+
+/** Reads a passphrase from an options object, and rejects any other option. */
+export function readPassphraseOption<Name extends string>(
+  what: string,
+  option: Name,
+  options: { readonly [name in Name]?: string } | undefined,
+): string | undefined {
+  checkOptions(what, options, [option])
+
+  const passphrase = options?.[option]
+  if (passphrase !== undefined) {
+    checkPassphrase(`${what}: ${option}`, passphrase)
+  }
+
+  return passphrase
 }

@@ -6,11 +6,9 @@ import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { EdgeResource } from '../../edge/resource.ts'
 import { count, dateTime, plural, shortId } from '../../format.ts'
 import { ConfirmButton, Field, handleSubmit, Problem, readField, VERBATIM } from '../../ui/form.tsx'
-import { Note, Panel } from '../../ui/panel.tsx'
-import { type Column, Table } from '../../ui/table.tsx'
+import { type Column, Note, Panel, Table } from '../../ui/panel.tsx'
 import { sanitize } from '../../untrusted-text.ts'
-import { DurationOptions, parseBanDuration } from './ban-controls.tsx'
-import { banPeer, unbanPeer } from './requests.ts'
+import { banPeer, DurationOptions, parseBanDuration, unbanPeer } from './ban-controls.tsx'
 
 const REASONS: Readonly<Record<Ban['reason'], string>> = {
   admin: 'Added by an administrator',

@@ -1,11 +1,69 @@
 // Draws the graph on a canvas. Shapes of one colour are batched into few strokes, so that
 // a thousand peers with six thousand links can be drawn within one animation frame.
 
-import { peerGroup } from '../labels.ts'
+import { resolveColor } from '../../ui/canvas-colors.ts'
+import { GROUPS, peerGroup, peerLabel } from '../labels.ts'
 import type { TopologyLink } from '../responses.ts'
-import { drawLabels } from './canvas-labels.ts'
-import { type Point, peerPosition } from './scene.ts'
-import { type Drawing, hasEmphasis, radiusAt } from './view.ts'
+import { HULL_PADDING, type Point, peerPosition, type Scene } from './layout.ts'
+
+/** The size of the canvas, and how the graph is moved and scaled on it. */
+interface View {
+  readonly width: number
+  readonly height: number
+  readonly x: number
+  readonly y: number
+  readonly scale: number
+}
+
+/** The highlighted part: a peer and the peers that it has links with, or a whole group. */
+export interface Emphasis {
+  readonly peer: number | undefined
+  readonly group: string | undefined
+}
+
+/** Everything that is needed to draw the graph once. */
+interface Drawing {
+  readonly context: CanvasRenderingContext2D
+  readonly scene: Scene
+  readonly view: View
+  readonly emphasis: Emphasis
+  readonly palette: Palette
+}
+
+function hasEmphasis({ peer, group }: Emphasis): boolean {
+  return peer !== undefined || group !== undefined
+}
+
+const NODE_RADIUS = 5.5
+
+/** Returns a radius in graph units that keeps a peer clickable at every zoom level. */
+export function radiusAt(scale: number): number {
+  return NODE_RADIUS * Math.min(1.8, Math.max(0.7, scale ** -0.45))
+}
+
+export type Palette = ReturnType<typeof readPalette>
+
+/** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
+export function readPalette(element: Element) {
+  const style = getComputedStyle(element)
+  const groups = new Map(GROUPS.map((name) => [name, resolveColor(`group-${name}`)]))
+  const unknown = resolveColor('group-unknown')
+
+  return {
+    background: resolveColor('surface'),
+    ink: resolveColor('text'),
+    muted: resolveColor('muted'),
+    direct: resolveColor('good'),
+    relay: resolveColor('link-relay'),
+    hull: resolveColor('accent-text', 0.04),
+    hullLine: resolveColor('accent-text', 0.25),
+    halo: resolveColor('halo', 0.55),
+    font: `12px ${style.fontFamily}`,
+    group: (name: string) => groups.get(name) ?? unknown,
+  }
+}
+
+// ---- shapes -------------------------------------------------------------------------------------
 
 /** The radius of the glow around a highlighted peer, in multiples of the peer's radius. */
 const HALO_RADII = 3.6
@@ -38,7 +96,6 @@ export function draw(drawing: Drawing): void {
   drawLabels(drawing)
 }
 
-/** A hull is the outline around the members of a room. */
 function drawHulls({ context, scene, palette }: Drawing): void {
   context.fillStyle = palette.hull
   context.strokeStyle = palette.hullLine
@@ -212,4 +269,89 @@ function drawEmphasis({ context, scene, view, palette }: Drawing, peer: number):
     2 * Math.PI,
   )
   context.stroke()
+}
+
+// ---- labels -------------------------------------------------------------------------------------
+
+const LABELS_MAX = 100
+/** From this zoom level on, peers without a name are labelled too. */
+const LABEL_SCALE_MIN = 1.6
+/** About half the width of a character, in pixels. */
+const HALF_CHAR_WIDTH = 3.4
+const LABEL_HEIGHT = 15
+/** How many pixels a label is below a peer's circle, or above a room's outline. */
+const PEER_LABEL_GAP = 18
+const ROOM_LABEL_GAP = 6
+/** A label whose centre is this many pixels off screen may still be partly visible. */
+const MARGIN_X = 40
+const MARGIN_Y = 20
+
+/** Labels keep the page's font size at every zoom level. */
+function drawLabels({ context, scene, view, emphasis, palette }: Drawing): void {
+  const { topology, positions, hulls } = scene
+
+  context.font = palette.font
+  context.textAlign = 'center'
+  context.lineJoin = 'round'
+  context.lineWidth = 3
+  context.strokeStyle = palette.background
+
+  const write = createLabelWriter(context, view)
+  const peerRadiusOnScreen = radiusAt(view.scale) * view.scale
+  const writePeer = (index: number) => {
+    const offsetY = peerRadiusOnScreen + PEER_LABEL_GAP
+    write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
+  }
+
+  // A label is skipped if it would overlap an earlier one, so we write the most important first:
+  // the highlighted peer, then the named peers, and then the rooms' outlines (`hulls`).
+  if (emphasis.peer !== undefined) {
+    writePeer(emphasis.peer)
+  }
+
+  for (const [index, { name }] of topology.peers.entries()) {
+    if (name !== undefined) {
+      writePeer(index)
+    }
+  }
+
+  for (const { label, x, top } of hulls) {
+    write(label, [x, top - HULL_PADDING], -ROOM_LABEL_GAP, palette.muted)
+  }
+
+  // Last come the remaining peers. One that already has its label overlaps it, and is skipped.
+  if (view.scale >= LABEL_SCALE_MIN) {
+    for (const index of topology.peers.keys()) {
+      writePeer(index)
+    }
+  }
+}
+
+/** Returns a function that writes a label, unless it is off screen or would overlap another. */
+function createLabelWriter(context: CanvasRenderingContext2D, view: View) {
+  const written: { x: number; y: number; halfWidth: number }[] = []
+
+  return (text: string, [graphX, graphY]: Point, offsetY: number, color: string) => {
+    const x = graphX * view.scale + view.x
+    const y = graphY * view.scale + view.y + offsetY
+    const isWithinWidth = x > -MARGIN_X && x < view.width + MARGIN_X
+    const isWithinHeight = y > -MARGIN_Y && y < view.height + MARGIN_Y
+    if (!isWithinWidth || !isWithinHeight || written.length >= LABELS_MAX) {
+      return
+    }
+
+    const halfWidth = text.length * HALF_CHAR_WIDTH
+    const overlaps = written.some(
+      (other) =>
+        Math.abs(other.x - x) < halfWidth + other.halfWidth && Math.abs(other.y - y) < LABEL_HEIGHT,
+    )
+    if (overlaps) {
+      return
+    }
+
+    written.push({ x, y, halfWidth })
+    context.strokeText(text, x, y)
+    context.fillStyle = color
+    context.fillText(text, x, y)
+  }
 }

@@ -11,11 +11,8 @@ import {
 } from 'd3-zoom'
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
 import type { Topology } from '../responses.ts'
-import { draw } from './canvas-renderer.ts'
-import { GraphLayout } from './layout.ts'
-import { type Palette, readPalette } from './palette.ts'
-import { peerPosition } from './scene.ts'
-import { type Emphasis, radiusAt } from './view.ts'
+import { draw, type Emphasis, type Palette, radiusAt, readPalette } from './canvas-renderer.ts'
+import { GraphLayout, peerPosition } from './layout.ts'
 
 type OnSelect = (peer: string | undefined) => void
 

@@ -1,4 +1,4 @@
-// Exponential backoff for everything that retries.
+// Exponential backoff for everything that retries, and exponential decay.
 
 import type { Random } from './machine-interface.ts'
 
@@ -16,4 +16,12 @@ import type { Random } from './machine-interface.ts'
 export function backoffMs(retry: number, baseMs: number, maxMs: number, random?: Random): number {
   const delayMs = Math.min(maxMs, baseMs * 2 ** retry)
   return random === undefined ? delayMs : (delayMs * (1 + random())) / 2
+}
+
+/**
+ * Returns what is left of a score in which old events count for less and less. If the clock has
+ * gone backwards, nothing has decayed.
+ */
+export function decay(value: number, elapsedMs: number, halfLifeMs: number): number {
+  return value * 2 ** (-Math.max(0, elapsedMs) / halfLifeMs)
 }

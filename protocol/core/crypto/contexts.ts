@@ -1,8 +1,6 @@
 // Domain separation strings for signatures and derived keys. A signature is valid only in its own
 // context, so a peer cannot be tricked into signing something for a different purpose. The number
 // is the protocol version. Features have their own files, such as protocol/mail/crypto/labels.ts.
-//
-// A *pass* is a client's ticket for the edge, which it gets by signing the edge's *challenge*.
 
 import { utf8 } from '../base/bytes.ts'
 

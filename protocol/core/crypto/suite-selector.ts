@@ -1,6 +1,6 @@
-// Chooses an implementation for each algorithm: WebCrypto's (*native*) if the platform has it, and
-// otherwise one in JavaScript (*pure*). ML-KEM is the only pure algorithm that every page contains.
-// The others are in two downloads:
+// Chooses an implementation for each algorithm: WebCrypto's if the platform has it, and otherwise
+// one in JavaScript. ML-KEM is the only pure algorithm that every page contains. The others are in
+// two downloads:
 //
 // - noble.ts has ChaCha20-Poly1305 and ML-DSA, and loads on first use.
 // - noble-classical.ts loads at once, but only in old browsers and on plain HTTP.

@@ -1,5 +1,4 @@
-// The health of one edge, which the failover machine (machine.ts) uses to choose between edges. A
-// *test* is one health check.
+// The health of one edge, which the failover machine (machine.ts) uses to choose between edges.
 //
 //   from                         to           when
 //   untried, suspect             healthy      it accepts a socket, or answers a test
@@ -11,31 +10,65 @@
 // One missed test is enough to fail an edge that has never answered, that is still recovering, or
 // that stays silent while another edge answers.
 
+import { backoffMs } from '../base/backoff.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { LONG_AGO, NEVER } from '../base/units.ts'
-import { Probation } from './probation.ts'
-import { TestSchedule } from './test-schedule.ts'
-import { EDGE_FAILURES_MAX, SUSPECT_TEST_INTERVAL_MS } from './timing.ts'
-import { type EdgeState, WITHDRAWN_RANK } from './types.ts'
+import {
+  EDGE_FAILURES_MAX,
+  EDGE_PAUSE_MAX_MS,
+  EDGE_PAUSE_MIN_MS,
+  EDGE_STEADY_MAX_MS,
+  EDGE_STEADY_MS,
+  RECOVERY_TEST_INTERVAL_MS,
+  RECOVERY_TESTS_MIN,
+  RELAPSE_WINDOW_MS,
+  SUSPECT_TEST_INTERVAL_MS,
+} from './limits.ts'
+
+/**
+ * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A
+ * `failed` edge that answers again is `recovering` until it has been stable for long enough.
+ */
+export type EdgeState = 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
+
+/** The rank of a discovered edge that is no longer recommended, and that we do not switch to. */
+export const WITHDRAWN_RANK = Number.POSITIVE_INFINITY
+
+/** Each relapse multiplies the length of the probation by this. */
+const RELAPSE_FACTOR = 4
+
+/** The bounds of a random factor for a delay, which keeps clients from testing in step. */
+interface Jitter {
+  readonly min: number
+  readonly max: number
+}
+
+const SOONER: Jitter = { min: 0.5, max: 1 }
+/** The tests of a recovering edge must span a minimum time, so they never come early. */
+const LATER: Jitter = { min: 1, max: 1.25 }
 
 interface EdgeIdentity {
   /** The edge's position in the client's list. */
   readonly index: number
   /** True if another edge or a peer has named this one, and false if the application has. */
   readonly isDiscovered: boolean
-  /** The order of preference, lowest first. */
   readonly rank: number
 }
 
 export class EdgeHealth {
   readonly index: number
   readonly isDiscovered: boolean
-  readonly tests: TestSchedule
-  /** Tells when a recovering edge has been stable for long enough. */
-  readonly probation = new Probation()
-  #rank: number
+  /** The order of preference, lowest first. */
+  rank: number
+  /** When the next test is due, or `NEVER`. */
+  testAtMs = NEVER
+  /** When the client plans to go back to this edge, or `NEVER`. */
+  returnAtMs = NEVER
+  readonly #random: Random
   #state: EdgeState = 'untried'
-  #scheduledReturnAtMs = NEVER
+  #isTesting = false
+  /** How often the pause between the tests of a failed edge has doubled. */
+  #backoffStep = 0
 
   // Signs of life.
   #hasEverAnswered = false
@@ -48,11 +81,18 @@ export class EdgeHealth {
   #refusedSockets = 0
   #lastRefusalAtMs = LONG_AGO
 
+  // The probation, during which a recovering edge must prove that it is stable.
+  #probationMs = EDGE_STEADY_MS
+  #probationBeganAtMs = 0
+  #passedTests = 0
+  /** When the client last returned to the edge, unless the edge has failed since. */
+  #lastReturnAtMs: number | undefined
+
   constructor({ index, isDiscovered, rank }: EdgeIdentity, random: Random) {
     this.index = index
     this.isDiscovered = isDiscovered
-    this.tests = new TestSchedule(random)
-    this.#rank = rank
+    this.rank = rank
+    this.#random = random
   }
 
   get state(): EdgeState {
@@ -66,16 +106,7 @@ export class EdgeHealth {
 
   /** True for a discovered edge that is no longer recommended. */
   get isWithdrawn(): boolean {
-    return this.#rank === WITHDRAWN_RANK
-  }
-
-  /** When the client plans to go back to this edge, or `NEVER`. */
-  get scheduledReturnAtMs(): number {
-    return this.#scheduledReturnAtMs
-  }
-
-  setRank(rank: number): void {
-    this.#rank = rank
+    return this.rank === WITHDRAWN_RANK
   }
 
   /** The application's edges are preferred to discovered ones. Otherwise the lower rank wins. */
@@ -84,7 +115,7 @@ export class EdgeHealth {
       return other.isDiscovered
     }
 
-    return this.#rank < other.#rank
+    return this.rank < other.rank
   }
 
   // ---- sockets ----------------------------------------------------------------------------------
@@ -124,19 +155,33 @@ export class EdgeHealth {
 
   // ---- tests ------------------------------------------------------------------------------------
 
+  /** Returns false if a test is in progress already, which then stands in for the due one. */
+  startTest(): boolean {
+    const wasIdle = !this.#isTesting
+    this.#isTesting = true
+    this.testAtMs = NEVER
+
+    return wasIdle
+  }
+
+  #scheduleTest(delayMs: number, { min, max }: Jitter, nowMs: number): void {
+    this.testAtMs = nowMs + delayMs * (min + this.#random() * (max - min))
+  }
+
   onTestAnswered(nowMs: number): void {
-    this.tests.finish()
+    this.#isTesting = false
     this.#lastTestAnswerAtMs = nowMs
     this.#recordSignOfLife()
 
     if (this.#state === 'failed') {
       this.#state = 'recovering'
-      this.probation.begin(nowMs)
+      this.#probationBeganAtMs = nowMs
+      this.#passedTests = 0
     }
 
     if (this.#state === 'recovering') {
-      this.probation.onTestPassed()
-      this.tests.scheduleForRecovering(nowMs)
+      this.#passedTests++
+      this.#scheduleTest(RECOVERY_TEST_INTERVAL_MS, LATER, nowMs)
     } else if (this.#refusedSockets === 0) {
       // An edge that answers tests but refuses sockets remains suspect.
       this.#state = 'healthy'
@@ -144,7 +189,7 @@ export class EdgeHealth {
   }
 
   onTestMissed(allEdges: readonly EdgeHealth[], nowMs: number): void {
-    this.tests.finish()
+    this.#isTesting = false
     this.#missedTests++
 
     const hasWorkedUntilNow = this.#hasEverAnswered && this.isTrusted
@@ -154,7 +199,7 @@ export class EdgeHealth {
 
     if (getsAnotherChance) {
       this.#state = 'suspect'
-      this.tests.scheduleForSuspect(nowMs)
+      this.#scheduleTest(SUSPECT_TEST_INTERVAL_MS, SOONER, nowMs)
     } else {
       this.markFailed(nowMs)
     }
@@ -183,47 +228,56 @@ export class EdgeHealth {
       this.#state = 'suspect'
     }
 
-    this.tests.scheduleNow(nowMs)
+    this.testAtMs = nowMs
   }
 
   markFailed(nowMs: number): void {
     this.#state = 'failed'
-    this.#scheduledReturnAtMs = NEVER
+    this.returnAtMs = NEVER
     this.#refusedSockets = 0
 
-    this.probation.onEdgeFailed(nowMs)
-    this.tests.scheduleWithBackoff(nowMs)
+    // An edge that fails again soon after a return has relapsed, and its next probation is longer.
+    if (this.#lastReturnAtMs !== undefined) {
+      const isRelapse = nowMs - this.#lastReturnAtMs < RELAPSE_WINDOW_MS
+      const longerMs = Math.min(EDGE_STEADY_MAX_MS, this.#probationMs * RELAPSE_FACTOR)
+      this.#probationMs = isRelapse ? longerMs : EDGE_STEADY_MS
+      this.#lastReturnAtMs = undefined
+    }
+
+    const pauseMs = backoffMs(this.#backoffStep++, EDGE_PAUSE_MIN_MS, EDGE_PAUSE_MAX_MS)
+    this.#scheduleTest(pauseMs, SOONER, nowMs)
   }
 
   /** Treats the edge as failed until it answers a test, without counting a new failure. */
   markFailedAndTestNow(nowMs: number): void {
     this.#state = 'failed'
-    this.tests.resetBackoff()
-    this.tests.scheduleNow(nowMs)
+    this.#backoffStep = 0
+    this.testAtMs = nowMs
   }
 
   // ---- recovering -------------------------------------------------------------------------------
 
-  endRecovery(): void {
-    this.#state = 'healthy'
-    this.tests.resetBackoff()
-    this.tests.cancel()
+  isProbationOver(nowMs: number): boolean {
+    const hasLasted = nowMs - this.#probationBeganAtMs >= this.#probationMs
+    return hasLasted && this.#passedTests >= RECOVERY_TESTS_MIN
   }
 
-  scheduleReturn(atMs: number): void {
-    this.#scheduledReturnAtMs = atMs
+  endRecovery(): void {
+    this.#state = 'healthy'
+    this.#backoffStep = 0
+    this.testAtMs = NEVER
   }
 
   /** The edge has recovered, but the client has found a better one in the meantime. */
   markHealthyWithoutReturn(): void {
-    this.#scheduledReturnAtMs = NEVER
+    this.returnAtMs = NEVER
     this.#state = 'healthy'
   }
 
   /** The client now uses this edge instead of `previous`, which may be the same one. */
   onChosen(previous: EdgeHealth, nowMs: number): void {
-    this.#scheduledReturnAtMs = NEVER
-    this.tests.resetBackoff()
+    this.returnAtMs = NEVER
+    this.#backoffStep = 0
 
     if (this.#state !== 'recovering') {
       return
@@ -231,7 +285,7 @@ export class EdgeHealth {
 
     // Another failure counts against this edge only if we could have stayed with a working one.
     if (previous.isTrusted) {
-      this.probation.onClientReturned(nowMs)
+      this.#lastReturnAtMs = nowMs
     }
 
     this.endRecovery()

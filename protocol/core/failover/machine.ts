@@ -1,14 +1,6 @@
 // Chooses the edge that a client uses: the first healthy one in the order that the application
-// configured them. Edges that the client has discovered through other edges or through peers are
-// used only as a last resort. A *test* is one health check, which the host performs.
-//
-// An edge starts as `untried`. When it loses a socket, it becomes `suspect` and is tested. After
-// three failures it has `failed`, and the client moves to the next one. Once it answers again, it
-// is `recovering`, and must keep answering for a while (its *probation*). An edge is *trusted*
-// unless it has failed or is recovering. edge-health.ts has the details.
-//
-// An edge's *rank* is its place in our order of preference. A discovered edge that is no longer
-// recommended is *withdrawn*, and is not used as a fallback.
+// configured them. Discovered edges are used only as a last resort. edge-health.ts tracks the state
+// of each edge, and README.md defines the terms.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
@@ -21,10 +13,51 @@
 
 import type { Machine, Random, ToWallClock } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
-import { EdgeHealth } from './edge-health.ts'
-import { EDGE_RETURN_PERIOD_MS } from './limits.ts'
-import { EDGE_RETURN_SPREAD_MS } from './timing.ts'
-import type { EdgeState, FailoverConfig, FailoverEffect, FailoverInput } from './types.ts'
+import { EdgeHealth, type EdgeState } from './edge-health.ts'
+import { EDGE_RETURN_PERIOD_MS, EDGE_RETURN_SPREAD_MS } from './limits.ts'
+
+/** Each `edge` field is an index into the client's list of edges. */
+export type FailoverInput =
+  /** Tests the first edge at once, so that the client need not wait for a socket to time out. */
+  | { readonly kind: 'start' }
+  /** The result of the health check that a `test` effect requested. */
+  | { readonly kind: 'tested'; readonly edge: number; readonly answered: boolean }
+  /** The edge accepted a socket, dropped one that it had accepted, or failed to accept one. */
+  | { readonly kind: 'socketAccepted' | 'socketLost' | 'socketRefused'; readonly edge: number }
+  | { readonly kind: 'pingsUnanswered'; readonly edge: number }
+  /** The edge's operator has asked its clients to move elsewhere. */
+  | { readonly kind: 'askedToLeave'; readonly edge: number }
+  /** The device's network has changed, so what we know about the edges may be out of date. */
+  | { readonly kind: 'networkChanged' }
+  /**
+   * Adds a discovered edge, either at the end of the list or in place of one that is not in use.
+   */
+  | { readonly kind: 'edgeAdded'; readonly edge: number; readonly rank: number }
+  /** Changes the rank of a discovered edge. The lowest rank is tried first. */
+  | { readonly kind: 'rankChanged'; readonly edge: number; readonly rank: number }
+  /** The time in `wakeAtMs` has come. */
+  | { readonly kind: 'wake' }
+
+export type FailoverEffect =
+  /** Check whether the edge answers, and report the result as `tested`. */
+  | { readonly kind: 'test'; readonly edge: number }
+  /** Move all connections to this edge. */
+  | { readonly kind: 'use'; readonly edge: number }
+
+interface FailoverConfig {
+  /** The initial edges, in order of preference. Discovered ones are used only if no other works. */
+  readonly edges: readonly { readonly isDiscovered: boolean }[]
+  readonly random: Random
+  /**
+   * An offset derived from the network's name, so that the clients of different networks return to
+   * a recovered edge at different times.
+   */
+  readonly phaseMs: number
+  /**
+   * Provides the wall clock, which lets peers that share a room return to an edge at the same time.
+   */
+  readonly toWallClock?: ToWallClock
+}
 
 export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: EdgeHealth[]
@@ -59,7 +92,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const deadlines = this.#edges.flatMap((edge) => [edge.tests.dueAtMs, edge.scheduledReturnAtMs])
+    const deadlines = this.#edges.flatMap((edge) => [edge.testAtMs, edge.returnAtMs])
     const atMs = Math.min(...deadlines)
     return atMs === NEVER ? undefined : atMs
   }
@@ -96,7 +129,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       case 'edgeAdded':
         return this.#addDiscovered(input.edge, input.rank, nowMs)
       case 'rankChanged':
-        return this.#edgeAt(input.edge).setRank(input.rank)
+        this.#edgeAt(input.edge).rank = input.rank
+        return
       case 'wake':
         return this.#returnIfDue(nowMs)
     }
@@ -160,7 +194,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       return this.#switchTo(edge, nowMs)
     }
 
-    if (!edge.probation.isOver(nowMs)) {
+    if (!edge.isProbationOver(nowMs)) {
       return
     }
 
@@ -171,9 +205,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
 
     // We want to go back to it. It stays `recovering`, and is still tested, until we do.
-    const isReturnScheduled = edge.scheduledReturnAtMs !== NEVER
+    const isReturnScheduled = edge.returnAtMs !== NEVER
     if (!isReturnScheduled) {
-      edge.scheduleReturn(this.#nextReturnAtMs(nowMs))
+      edge.returnAtMs = this.#nextReturnAtMs(nowMs)
     }
   }
 
@@ -202,8 +236,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.onPingsUnanswered(nowMs)
 
     // Test another edge too. Its answer would show that our own network is not at fault.
-    if (edge === this.#currentEdge) {
-      this.#findFallback()?.tests.scheduleNow(nowMs)
+    const fallback = this.#findFallback()
+    if (edge === this.#currentEdge && fallback !== undefined) {
+      fallback.testAtMs = nowMs
     }
   }
 
@@ -220,7 +255,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #prepareToLeave(suspect: EdgeHealth, nowMs: number): void {
     const fallback = this.#findFallback()
     if (suspect === this.#currentEdge && fallback?.state === 'untried') {
-      fallback.tests.scheduleNow(nowMs)
+      fallback.testAtMs = nowMs
     }
   }
 
@@ -242,7 +277,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     // No edge works, so we test them all, and use the first that answers.
     for (const edge of this.#otherEdges) {
       if (!edge.isWithdrawn) {
-        edge.tests.scheduleNow(nowMs)
+        edge.testAtMs = nowMs
       }
     }
   }
@@ -264,7 +299,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #switchTo(edge: EdgeHealth, nowMs: number): void {
     // We were not allowed to test a discovered edge earlier (invariant 4), so we do it now.
     if (edge.isDiscovered && edge.state === 'untried') {
-      edge.tests.scheduleNow(nowMs)
+      edge.testAtMs = nowMs
     }
 
     const previous = this.#currentEdge
@@ -290,7 +325,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #returnIfDue(nowMs: number): void {
-    const dueEdges = this.#edges.filter((edge) => edge.scheduledReturnAtMs <= nowMs)
+    const dueEdges = this.#edges.filter((edge) => edge.returnAtMs <= nowMs)
 
     for (const edge of dueEdges) {
       if (edge.isPreferredTo(this.#currentEdge)) {
@@ -307,13 +342,13 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       (edge) => !edge.isDiscovered && edge.state !== 'failed',
     )
 
-    for (const edge of this.#edges.filter(({ tests }) => tests.dueAtMs <= nowMs)) {
+    for (const edge of this.#edges.filter(({ testAtMs }) => testAtMs <= nowMs)) {
       // A test reveals our IP address to the edge (invariant 4).
       const mustNotContact =
         edge.isDiscovered && edge !== this.#currentEdge && hasWorkingConfiguredEdge
       if (mustNotContact) {
-        edge.tests.cancel()
-      } else if (edge.tests.start()) {
+        edge.testAtMs = NEVER
+      } else if (edge.startTest()) {
         this.#effects.push({ kind: 'test', edge: edge.index })
       }
     }

@@ -1,6 +1,5 @@
-// Verifies the Ed25519 signatures that a peer makes with `signCompact`. They need only the
-// *preimage*, which is the 65 bytes that the peer's id is hashed from, and not its whole public
-// key. See crypto/identity-keys.ts for the format.
+// Verifies the Ed25519 signatures that a peer makes with `signCompact`. They need only the preimage
+// of the peer's id, and not its whole public key. See crypto/identity-keys.ts for the format.
 
 import { equalBytes } from '../base/bytes.ts'
 import { compactSignedBytes, KEY_HEADER_BYTES } from '../crypto/identity-keys.ts'

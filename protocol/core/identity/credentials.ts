@@ -1,5 +1,5 @@
-// An endpoint signs its frames with an Ed25519 *connection key*, and its *credentials* prove that
-// this key belongs to its peer id and its connection id. Anyone can check them, without the edge.
+// An endpoint signs its frames with an Ed25519 connection key, and its credentials prove that this
+// key belongs to its peer id and its connection id. Anyone can check them, without the edge.
 //
 // An ephemeral identity has only one endpoint, which uses the identity's own key. A persistent one
 // certifies a new key for each endpoint. A thief of the identity, or a device that has been

@@ -19,7 +19,6 @@ export async function derivePeerId(hash: Hash, publicKey: Uint8Array): Promise<U
   return peerIdOfPreimage(hash, await toIdPreimage(hash, publicKey))
 }
 
-/** The *preimage* holds the identity's kind, its Ed25519 key, and the hash of its ML-DSA key. */
 export function peerIdOfPreimage(hash: Hash, preimage: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(PEER_ID_LABEL, preimage)
 }

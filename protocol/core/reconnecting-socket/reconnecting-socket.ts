@@ -2,10 +2,8 @@
 // Rooms, mailboxes and other features all use it, and each owner handles the frames on its socket
 // itself.
 //
-// A *pass* is the short-lived ticket that the edge requires for a socket. To get one, the client
-// signs a *challenge*, which is valid for one attempt. Before the pass expires, we ask for the next
-// one over the open socket. A *refusal* is the edge's reason for closing a socket, which it sends
-// as the close code.
+// Before the pass expires, we ask for the next one over the open socket. The edge sends a refusal
+// as the socket's close code.
 //
 //   idle → admitting → connecting → joined     `admitting` waits for a pass
 //              ↑            ↓          ↓
@@ -17,8 +15,10 @@
 // sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
 // loop.
 
+import { backoffMs } from '../base/backoff.ts'
 import { lookUpName } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
+import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'
 import {
   CLOSE_CODE_BASE,
@@ -27,9 +27,13 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../wire/frame-registry.ts'
-import { LATE_ATTEMPT_MS, NAVIGATION_WAIT_MS } from './limits.ts'
-import { PingSchedule } from './ping-schedule.ts'
-import { ReconnectBackoff } from './reconnect-backoff.ts'
+import {
+  LATE_ATTEMPT_MS,
+  NAVIGATION_WAIT_MS,
+  PONG_TIMEOUT_MS,
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from './limits.ts'
 import type { FinalRefusal, SocketEnd, SocketInput, SocketOwner, SocketState } from './types.ts'
 
 /**
@@ -42,6 +46,28 @@ export const JOIN_TIMEOUT_MS = 10_000
  * that accepts sockets and then drops them.
  */
 const STEADY_MS = 5_000
+/**
+ * The maximum backoff while the other peers are still waiting for this client to reconnect. With a
+ * longer backoff, the client would often return too late, although its network had recovered in
+ * time.
+ */
+const RECONNECT_EAGER_MAX_MS = 4_000
+
+/**
+ * If the edge has been silent for this long after we sent a message, we ping early, so that a
+ * sender soon notices a dead edge.
+ */
+const EARLY_PING_AFTER_MS = 1_000
+/**
+ * The shorter pong timeout that applies after a network change, or after a direct path has gone
+ * silent. It allows for one round trip on a slow mobile network.
+ */
+export const PONG_SHORT_TIMEOUT_MS = 1_200
+/** A timer that fires more than this late shows that the event loop was blocked. */
+const LATE_TIMER_MS = 50
+/** The bounds of the ping interval that the edge may choose. */
+const PING_INTERVAL_MIN_MS = 100
+const PING_INTERVAL_MAX_MS = 60_000
 
 /** Delay before we ask for the next pass again, if the first request has brought none. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
@@ -70,7 +96,6 @@ export class ReconnectingSocket {
   readonly #random: Random
   readonly #firstJoinWithinMs: number
   readonly #owner: SocketOwner
-  readonly #backoff = new ReconnectBackoff()
   #state: SocketState = 'idle'
   /** The number of the newest socket. */
   #socketId = 0
@@ -82,9 +107,23 @@ export class ReconnectingSocket {
   #stateEndsAtMs = NEVER
   /** The deadline for the first accepted socket. There is none afterwards. */
   #giveUpAtMs = NEVER
+  #retryCount = 0
+  /** Until this time, the other peers are waiting for us to reconnect. */
+  #graceEndsAtMs = 0
 
-  // While we are joined.
-  readonly #pings = new PingSchedule()
+  // While we are joined. Any message from the edge counts as a pong.
+  #pingIntervalMs = 0
+  #pingAtMs = 0
+  /** When we ping ahead of schedule, because a message of ours has had no response. */
+  #earlyPingAtMs = NEVER
+  /** Until this time, a large message occupies the connection. */
+  #busyUntilMs = 0
+  #pongDeadlineMs = NEVER
+  /**
+   * The latest pong deadline that resulted from an extension. Such a deadline is not extended
+   * again.
+   */
+  #extendedToMs = 0
   #joinedAtMs = 0
   #renewPassAtMs = NEVER
 
@@ -122,7 +161,7 @@ export class ReconnectingSocket {
   /** The next deadline, or Infinity if there is none. */
   get wakeAtMs(): number {
     if (this.#state === 'joined') {
-      return Math.min(this.#pings.wakeAtMs, this.#renewPassAtMs)
+      return Math.min(this.#nextPingAtMs, this.#pongDeadlineMs, this.#renewPassAtMs)
     }
 
     return Math.min(this.#stateEndsAtMs, this.#giveUpAtMs)
@@ -165,7 +204,7 @@ export class ReconnectingSocket {
       case 'networkChanged':
         // The new network may work, so there is no reason to finish the backoff.
         if (this.#state === 'waiting') {
-          this.#backoff.reset()
+          this.#retryCount = 0
           this.#obtainPass()
         }
         return this.#probe(nowMs)
@@ -183,7 +222,8 @@ export class ReconnectingSocket {
   markAlive(socket: number): boolean {
     // Any message proves that the socket is alive.
     if (socket === this.#socketId) {
-      this.#pings.onReceived()
+      this.#pongDeadlineMs = NEVER
+      this.#earlyPingAtMs = NEVER
     }
 
     return this.#isCurrent(socket)
@@ -194,7 +234,8 @@ export class ReconnectingSocket {
    * connection until `doneAtMs`, and a pong cannot overtake it.
    */
   onSent(doneAtMs: number): void {
-    this.#pings.onSent(doneAtMs)
+    this.#busyUntilMs = Math.max(this.#busyUntilMs, doneAtMs)
+    this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, doneAtMs + EARLY_PING_AFTER_MS)
   }
 
   /**
@@ -202,7 +243,7 @@ export class ReconnectingSocket {
    * sending the ping early, together with other frames.
    */
   isPingNear(nowMs: number): boolean {
-    return this.#pings.isPingNear(nowMs)
+    return this.#pingAtMs - nowMs <= this.#pingIntervalMs / 2
   }
 
   /**
@@ -210,12 +251,16 @@ export class ReconnectingSocket {
    * ping.
    */
   onPinged(nowMs: number): void {
-    this.#pings.onPinged(nowMs)
+    this.#pingAtMs = nowMs + this.#pingIntervalMs
+    this.#earlyPingAtMs = NEVER
+
+    const pingLeavesAtMs = Math.max(nowMs, this.#busyUntilMs)
+    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, pingLeavesAtMs + PONG_TIMEOUT_MS)
   }
 
   /** Makes sure that we ping no later than this, because the edge has asked for it. */
   pingBy(atMs: number): void {
-    this.#pings.pingBy(atMs)
+    this.#pingAtMs = Math.min(this.#pingAtMs, atMs)
   }
 
   /**
@@ -227,7 +272,7 @@ export class ReconnectingSocket {
     this.#hasEverJoined = true
     this.#joinedAtMs = nowMs
 
-    this.#pings.start(keepAliveMs, this.#random, nowMs)
+    this.#startPinging(keepAliveMs, nowMs)
     this.#giveUpAtMs = NEVER
     this.#passRefusalCount = 0
     this.#expiredTokenCount = 0
@@ -321,7 +366,7 @@ export class ReconnectingSocket {
   }
 
   #moveToOtherEdge(nowMs: number): void {
-    this.#backoff.reset()
+    this.#retryCount = 0
 
     // A pass that is still being obtained would be for the edge that we are leaving.
     if (this.#state === 'waiting' || this.#state === 'admitting') {
@@ -412,24 +457,57 @@ export class ReconnectingSocket {
 
     const wasSteady = this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS
     if (wasSteady) {
-      this.#backoff.reset()
+      this.#retryCount = 0
     }
 
+    // The first retry begins the grace period.
+    if (this.#retryCount === 0) {
+      this.#graceEndsAtMs = nowMs + RECONNECT_GRACE_MS
+    }
+
+    const maxMs = nowMs < this.#graceEndsAtMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
+    const delayMs = this.#random() * backoffMs(this.#retryCount++, RECONNECT_BASE_MS, maxMs)
+
     this.#state = 'waiting'
-    this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * this.#backoff.next(nowMs)
+    this.#stateEndsAtMs = nowMs + extraDelayMs + delayMs
     this.#owner.onLost(nowMs)
     this.#owner.emit({ kind: 'interrupted' })
   }
 
   // ---- keeping the socket alive -----------------------------------------------------------------
 
+  #startPinging(askedMs: number, nowMs: number): void {
+    this.#pingIntervalMs = Math.min(PING_INTERVAL_MAX_MS, Math.max(PING_INTERVAL_MIN_MS, askedMs))
+
+    // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
+    // once.
+    this.#pingAtMs = nowMs + this.#pingIntervalMs * this.#random()
+
+    // Whatever the previous socket was waiting for, or busy with, no longer matters.
+    this.#pongDeadlineMs = NEVER
+    this.#earlyPingAtMs = NEVER
+    this.#busyUntilMs = 0
+  }
+
+  get #nextPingAtMs(): number {
+    return Math.min(this.#pingAtMs, this.#earlyPingAtMs)
+  }
+
   #keepAlive(nowMs: number): void {
-    this.#pings.extendIfTimerIsLate(nowMs)
-    if (this.#pings.isPongOverdue(nowMs)) {
+    // After a long task or an `alert()`, the pong may be waiting in the event queue behind our
+    // timer, so we extend the deadline once.
+    const isTimerLate = nowMs - this.#pongDeadlineMs > LATE_TIMER_MS
+    const isAlreadyExtended = this.#pongDeadlineMs === this.#extendedToMs
+    if (isTimerLate && !isAlreadyExtended) {
+      this.#pongDeadlineMs = nowMs + PONG_SHORT_TIMEOUT_MS
+      this.#extendedToMs = this.#pongDeadlineMs
+    }
+
+    if (nowMs >= this.#pongDeadlineMs) {
       return this.reconnect(nowMs)
     }
 
-    if (this.#pings.isPingDue(nowMs)) {
+    if (nowMs >= this.#nextPingAtMs) {
       this.#ping(nowMs)
     }
 
@@ -445,11 +523,11 @@ export class ReconnectingSocket {
       return
     }
 
-    if (!this.#pings.isAwaitingPong) {
+    if (this.#pongDeadlineMs === NEVER) {
       this.#ping(nowMs)
     }
 
-    this.#pings.shortenDeadline(nowMs)
+    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, nowMs + PONG_SHORT_TIMEOUT_MS)
   }
 
   #ping(nowMs: number): void {

@@ -3,8 +3,7 @@
 // Three layers work together. The `ReconnectingSocket` decides when to connect. Its *owner*, such
 // as a room's state machine, knows which frames to send. The owner's *host* does the actual I/O.
 //
-// Each `socket` field is the number of one connection attempt. A *pass* is the short-lived ticket
-// that the edge requires for a socket, and a *challenge* is what a client signs to get one.
+// Each `socket` field is the number of one connection attempt.
 
 export type SocketState =
   | 'idle'

@@ -4,20 +4,9 @@
 import { expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { PingSchedule } from '../../../protocol/core/reconnecting-socket/ping-schedule.ts'
 import { ReconnectingSocket } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 
-it('does not wait longer for a pong because the previous socket was busy', () => {
-  const pings = new PingSchedule()
-  pings.start(10_000, () => 0.5, 0)
-  pings.onSent(120_000)
-
-  pings.start(10_000, () => 0.5, 1_000)
-  pings.onPinged(2_000)
-  expect(pings.isPongOverdue(2_000 + PONG_TIMEOUT_MS)).toBe(true)
-})
-
-it('stays ended after it has been closed in the middle of an attempt', () => {
+function startConnecting(): ReconnectingSocket {
   const socket = new ReconnectingSocket(() => 0.5, 30_000, {
     emit() {},
     connect() {},
@@ -27,6 +16,26 @@ it('stays ended after it has been closed in the middle of an attempt', () => {
   })
   socket.receive({ kind: 'start' }, 0)
   socket.receive({ kind: 'pass', pass: 'pass', renewAtMs: NEVER }, 0)
+  return socket
+}
+
+it('does not wait longer for a pong because the previous socket was busy', () => {
+  const socket = startConnecting()
+  socket.onJoined(10_000, 0)
+  socket.onSent(120_000)
+
+  socket.reconnect(0)
+  socket.wake(1_000)
+  socket.receive({ kind: 'pass', pass: 'pass', renewAtMs: NEVER }, 1_000)
+  socket.onJoined(10_000, 1_000)
+  socket.onPinged(2_000)
+
+  socket.wake(2_000 + PONG_TIMEOUT_MS)
+  expect(socket.state).toBe('waiting')
+})
+
+it('stays ended after it has been closed in the middle of an attempt', () => {
+  const socket = startConnecting()
   socket.close()
   socket.wake(20_000)
 

@@ -110,7 +110,6 @@ describe('the dependencies', () => {
         'protocol/core/crypto/hybrid-kem.ts',
         'protocol/core/crypto/noble.ts',
         'protocol/core/crypto/noble-classical.ts',
-        'protocol/core/crypto/pure-ed25519.ts',
         // Objects need a synchronous hash when they wake, and must not load the rest of noble.ts
         // for it.
         'protocol/core/admission/fingerprint.ts',

@@ -1,9 +1,9 @@
 // The dashboard's pages. The code and the stylesheet of each are loaded when it is first shown.
 
-import type { FC } from 'hono/jsx/dom'
+import { ErrorBoundary, type FC, useLayoutEffect, useState } from 'hono/jsx/dom'
 import type { PageName, PageProps } from '../router.ts'
 
-export interface PageModule {
+interface PageModule {
   readonly Page: FC<PageProps>
 }
 
@@ -34,7 +34,7 @@ export const PAGES: Readonly<Record<PageName, PageEntry>> = {
   doctor: { title: 'Doctor', style: 'doctor.css', load: () => import('../doctor/page.tsx') },
 }
 
-export async function loadPage(name: PageName): Promise<PageModule> {
+async function loadPage(name: PageName): Promise<PageModule> {
   const { load, style } = PAGES[name]
   const [module] = await Promise.all([load(), loadStylesheet(style)])
   return module
@@ -48,4 +48,39 @@ function loadStylesheet(href: string): Promise<void> {
     link.addEventListener('load', () => resolve())
     link.addEventListener('error', () => reject(new Error(`${href} could not be fetched`)))
   })
+}
+
+export function LazyPage({ name, ...props }: PageProps & { name: PageName }) {
+  const [module, setModule] = useState<PageModule | undefined>(undefined)
+  const [error, setError] = useState<Error | undefined>(undefined)
+
+  useLayoutEffect(() => {
+    loadPage(name).then(setModule, setError)
+  }, [name])
+
+  return (
+    <div class="page" id={`page-${name}`} hidden={!props.isVisible}>
+      {error && <PageFailure error={error} />}
+      {module && (
+        <ErrorBoundary
+          onError={(thrown: Error) => reportError(thrown)}
+          fallbackRender={(thrown: Error) => <PageFailure error={thrown} />}
+        >
+          <module.Page {...props} />
+        </ErrorBoundary>
+      )}
+    </div>
+  )
+}
+
+/** Offers a reload, because a browser may remember a failed import until then. */
+function PageFailure({ error }: { error: Error }) {
+  return (
+    <div class="panel message-panel">
+      <p role="alert">This page could not be shown: {error.message}</p>
+      <button type="button" onClick={() => location.reload()}>
+        Reload
+      </button>
+    </div>
+  )
 }
