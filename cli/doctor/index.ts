@@ -2,8 +2,7 @@
 // journey of journey.ts. What it prints can be pasted into a bug report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { runChecks } from '../../client/core/doctor/checks.ts'
-import type { Health } from '../../client/core/doctor/edge-checks.ts'
+import { type Health, runChecks } from '../../client/core/doctor/checks.ts'
 import type {
   Examination,
   Findings,

@@ -19,7 +19,7 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
-import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
+import { RateLimiter } from '../../protocol/core/base/token-bucket.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'

@@ -7,7 +7,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import {

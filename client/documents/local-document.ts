@@ -8,7 +8,7 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { problemError } from '../../protocol/documents/problems.ts'
 import type { ContentView, Place } from '../../protocol/documents/sync-types.ts'
 import { BOOKKEEPING_MARK } from '../core/index.ts'

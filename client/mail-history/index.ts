@@ -4,7 +4,7 @@
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import {
   type Channel,

@@ -8,7 +8,7 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import {
   type CallEffect,
   type CallInput,

@@ -4,7 +4,7 @@
 // `share` registers a stream from `call.share()`, and `receive` routes a signal to its call.
 // Whenever streams, tracks or members change, `updateCalls` brings all calls up to date.
 
-import { KeyedRateLimiter } from '../../protocol/core/base/rate-limiter.ts'
+import { KeyedRateLimiter } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { EarlySignals, RESTART_RATE, RESTARTING_PEERS_MAX } from '../../protocol/media/signals.ts'

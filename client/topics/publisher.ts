@@ -11,7 +11,7 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
-import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
+import { RateLimiter } from '../../protocol/core/base/token-bucket.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type {
   GossipInput,

@@ -4,7 +4,7 @@
 // problem therefore has its own rate limit, so that a frequent one cannot hide the others.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
+import { RateLimiter } from '../../protocol/core/base/token-bucket.ts'
 import { LOG_LINES_BURST, LOG_LINES_PER_SECOND } from '../../protocol/core/edge/trace.ts'
 
 const RATE = { perSecond: LOG_LINES_PER_SECOND, burst: LOG_LINES_BURST }

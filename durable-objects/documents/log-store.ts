@@ -4,7 +4,7 @@
 // A backup is an earlier checkpoint with the entries after it, whose rows we have not deleted, so
 // keeping one copies nothing and cannot fail.
 
-import { firstIndex } from '../../protocol/core/base/binary-search.ts'
+import { firstIndex } from '../../protocol/core/base/collections.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Amount } from '../../protocol/core/edge/budget/machine.ts'

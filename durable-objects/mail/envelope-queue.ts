@@ -39,8 +39,8 @@ import type { Alarm } from '../core/alarm.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 import type { LeasedSockets } from '../core/sockets/leased-sockets.ts'
-import type { Upgrade } from '../core/upgrade.ts'
-import { sendTo } from '../core/websocket.ts'
+import type { Upgrade } from '../core/sockets/upgrade.ts'
+import { sendTo } from '../core/sockets/websocket.ts'
 import type { MailboxTables } from './tables.ts'
 
 /**

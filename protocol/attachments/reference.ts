@@ -3,7 +3,7 @@
 
 import { fromBase64url } from '../core/base/encoding.ts'
 import { inertType, safeFileName } from '../core/base/file-labels.ts'
-import { jsonFields } from '../core/base/json.ts'
+import { jsonFields } from '../core/base/parsing.ts'
 import { isRoomName } from '../core/base/names.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { ATTACHMENT_BYTES_MAX, ATTACHMENT_ID_BYTES } from './limits.ts'

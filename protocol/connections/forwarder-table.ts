@@ -16,7 +16,7 @@
 // 3. The end that follows requests never returns to a circuit that has failed.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
-import { KeyedRateLimiter } from '../core/base/rate-limiter.ts'
+import { KeyedRateLimiter } from '../core/base/token-bucket.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { relayScore } from '../core/edge/relay-score.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'

@@ -6,7 +6,7 @@
 // backlog first, asks one peer at a time, and waits longer after each request.
 
 import type { Random } from '../core/base/machine-interface.ts'
-import { pickOne } from '../core/base/random.ts'
+import { pickOne } from '../core/base/collections.ts'
 import { NEVER } from '../core/base/units.ts'
 
 /** The first wait for missing vertices, which may still be on their way. */

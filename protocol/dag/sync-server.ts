@@ -4,7 +4,7 @@
 // the state after a batch. The pool holds the vertices that are not final yet.
 
 import { MEMBERS_MAX } from '../agreement/limits.ts'
-import { KeyedRateLimiter } from '../core/base/rate-limiter.ts'
+import { KeyedRateLimiter } from '../core/base/token-bucket.ts'
 import { type Batch, totalBytes } from './batch.ts'
 import type { Checkpoint, Message } from './crypto/wire.ts'
 import { answerBytesPerSecond, LIFETIME_CHECKPOINTS, type Roles } from './limits.ts'

@@ -3,7 +3,7 @@
 // favour newer or longer-lived entries.
 
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
-import { shuffled } from '../core/base/random.ts'
+import { shuffled } from '../core/base/collections.ts'
 import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
 
 export class ProviderSelection {

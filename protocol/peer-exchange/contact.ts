@@ -2,7 +2,7 @@
 // outlasts the link, so that reconnecting neither resets the peer's rate limit nor makes us ask it
 // again immediately.
 
-import { RateLimiter } from '../core/base/rate-limiter.ts'
+import { RateLimiter } from '../core/base/token-bucket.ts'
 import { NEVER } from '../core/base/units.ts'
 
 /**

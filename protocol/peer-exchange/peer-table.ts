@@ -6,7 +6,7 @@
 // supplies a thousand peers displaces only its own entries.
 
 import type { Random } from '../core/base/machine-interface.ts'
-import { pickOne, shuffled } from '../core/base/random.ts'
+import { pickOne, shuffled } from '../core/base/collections.ts'
 import { compareVersions, type Version } from '../dht/records/precedence.ts'
 
 /**

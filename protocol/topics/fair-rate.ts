@@ -9,8 +9,7 @@
 // Unreliable messages are refused first. They never empty the bucket, and they do not make their
 // sender count as busy.
 
-import { RateLimiter } from '../core/base/rate-limiter.ts'
-import type { Rate, TakeResult } from '../core/base/token-bucket.ts'
+import { type Rate, RateLimiter, type TakeResult } from '../core/base/token-bucket.ts'
 import { rateFor } from './limits.ts'
 import type { MessageFlags } from './message.ts'
 

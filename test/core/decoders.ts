@@ -7,7 +7,7 @@ import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { parseJsonFields } from '../../protocol/core/base/parsing.ts'
 import {
   decodeMessage,
   isForAllEndpoints,
@@ -61,7 +61,7 @@ export const decoders: Decoders = {
     tryDecodeCbor,
   },
   'protocol/core/base/encoding.ts': { fromBase64url: ofText(fromBase64url) },
-  'protocol/core/base/json.ts': { parseJsonFields: ofText(parseJsonFields) },
+  'protocol/core/base/parsing.ts': { parseJsonFields: ofText(parseJsonFields) },
   'protocol/core/admission/challenge.ts': { readChallenge },
   'protocol/core/edge/bootstrap.ts': {
     parseIceServers: ofJson(parseIceServers),

@@ -7,7 +7,6 @@ import { overrideLimitsInTests } from '../../protocol/core/edge/settings/fixed-l
 
 /** Source code for the generated entry point of an edge, relative to the repository's root. */
 export const ALLOW_LIMIT_OVERRIDES = `
-import { allowLimitOverrides } from './test/support/limit-overrides.ts'
 allowLimitOverrides()
 `
 

@@ -5,7 +5,7 @@ import { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
 const APP = `import { connect } from './test/support/connect.ts'; import { identities } from './client/index.ts'
-import { passkeySecret } from './client/users/passkey.ts'
+import { passkeySecret } from '../../client/users/passkey.ts'
 export const list = () => identities.list()
 export async function signIn(options) {
   const identity = { name: 'ada', secret: () => passkeySecret(options) }

@@ -4,7 +4,7 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { shuffled } from '../../protocol/core/base/random.ts'
+import { shuffled } from '../../protocol/core/base/collections.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import {

@@ -27,7 +27,7 @@ import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { getRequestRegion } from '../core/routing/region.ts'
 import { queryShard } from './shard-client.ts'
-import { cacheIfValue, readCachedValue } from './value-cache.ts'
+import { readCachedValue } from './value-cache.ts'
 
 /**
  * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's

@@ -6,7 +6,7 @@
 // collected. No response waits for that.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../protocol/core/base/parsing.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'

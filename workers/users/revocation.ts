@@ -10,7 +10,6 @@ import { getUserPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { Unavailable } from '../core/refusal.ts'
 import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
-import { refillReserveAndUnban } from './recovery-reserve.ts'
 
 type RevocationDetails =
   /** One device has left by itself, or has been removed by another. */

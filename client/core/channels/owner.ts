@@ -6,9 +6,8 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { HandleEvents, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { SharedResource } from '../base/handles.ts'
-import type { SendListener } from '../client-features.ts'
+import type { SendListener, Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { Tracer } from '../tracer.ts'
 import type { ReceivedMessage } from './messages.ts'
 
 export interface OwnerSendOptions extends SendOptions {

@@ -2,7 +2,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { To } from '../api.ts'
-import { parseRecipient } from '../base/recipient.ts'
+import { parseRecipient } from '../base/endpoint.ts'
 
 export function isList(to: To | readonly To[] | undefined): to is readonly To[] {
   return Array.isArray(to)

@@ -369,7 +369,7 @@ class FeatureRegistry implements ClientFeatures {
 
     // Update which members the application sees. We defer that, because the room may be in the
     // middle of announcing its members.
-    queueMicrotask(() => this.#client.rooms.views.get(room.name)?.tracker.refilter())
+    queueMicrotask(() => this.#client.rooms.views.get(room.name)?.refilter())
   }
 
   /** An update scans all members, so one for every arrival would make joining quadratic. */

@@ -5,7 +5,7 @@
 
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
+import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import type { PairKeys } from '../../../protocol/core/link/crypto/pair-keys.ts'

@@ -2,13 +2,13 @@
 // stored and survives a reload.
 
 import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { ClientFeatures } from '../client-features.ts'
+import type { ClientFeatures } from '../extensions.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { RoomRegistry } from './room-registry.ts'
 
 /**
- * Each storage key consists of this prefix and the id of a blocked peer. client/finish-startup.ts
+ * Each storage key consists of this prefix and the id of a blocked peer. client/user-checks.ts
  * reads the keys back when the client starts.
  */
 export const BLOCKED_PREFIX = 'blocked/'

@@ -2,11 +2,10 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import type { ClientFeatures } from '../client-features.ts'
+import type { ClientFeatures, Tracer } from '../extensions.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { Tracer } from '../tracer.ts'
 
 export interface ClientServices {
   /** The client's identity, cryptography and edges. */

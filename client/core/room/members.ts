@@ -25,10 +25,9 @@ import type {
   To,
   Via,
 } from '../api.ts'
-import { type Endpoint, toContact } from '../base/endpoint.ts'
+import { belongsTo, type Endpoint, parseRecipient, toContact } from '../base/endpoint.ts'
 import type { SharedResource } from '../base/handles.ts'
 import { mergePresence } from '../base/presence.ts'
-import { belongsTo, parseRecipient } from '../base/recipient.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
 import type { Links } from '../link/links.ts'
 import type { ViewServices } from './client-services.ts'

@@ -29,11 +29,16 @@ import type {
   Waypost,
 } from '../api.ts'
 import { nowMs, wallClockMs } from '../base/clock.ts'
-import type { Endpoint } from '../base/endpoint.ts'
+import {
+  adviceForUserId,
+  belongsTo,
+  describeRecipient,
+  type Endpoint,
+  parseRecipient,
+} from '../base/endpoint.ts'
 import { OpenHandle, SharedResource, type Starter } from '../base/handles.ts'
 import { checkOptions } from '../base/options.ts'
 import { checkPresence, mergePresence } from '../base/presence.ts'
-import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from '../base/recipient.ts'
 import { Channels } from '../channels/channels.ts'
 import { type ReceivedMessage, readMessage } from '../channels/messages.ts'
 import type { ChannelOwner, OwnerSendOptions } from '../channels/owner.ts'
@@ -41,7 +46,7 @@ import { firstSuccess } from '../channels/recipients.ts'
 import { createHandling } from '../link/handling.ts'
 import { rejectionError } from '../link/send-options.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { Tracer } from '../tracer.ts'
+import type { Tracer } from '../extensions.ts'
 import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
 import type { ViewServices } from './client-services.ts'
 import type { RoomRegistry } from './room-registry.ts'

@@ -8,7 +8,7 @@ import {
   SPARE_CONNECTION_MS,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
-import { watchPageHide } from '../base/page-events.ts'
+import { watchPageHide } from '../base/platform.ts'
 import {
   type Connector,
   DATA_CHANNELS,

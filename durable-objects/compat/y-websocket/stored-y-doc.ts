@@ -14,7 +14,7 @@ import {
 } from 'yjs'
 import { DOCUMENT_WEIGHT_MAX } from '../../../protocol/compat/y-websocket/limits.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
-import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'

@@ -14,8 +14,7 @@ import type { SocketCaller } from '../../../protocol/core/access/socket-caller.t
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../../protocol/core/base/names.ts'
-import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
-import type { Rate } from '../../../protocol/core/base/token-bucket.ts'
+import { type Rate, RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import {
   getSocketsPerAddressMax,
   type SocketLimitSettings,

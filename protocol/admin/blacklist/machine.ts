@@ -11,7 +11,7 @@
 //
 // 3. Only peers that have been banned are stored on disk. An offence alone writes nothing.
 
-import { decay } from '../../core/base/decay.ts'
+import { decay } from '../../core/base/backoff.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { BAN_WEIGHT_MIN } from './limits.ts'

@@ -6,7 +6,7 @@
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
 // only announce their decision number in a `head` message, and the member asks one at a time.
 
-import { KeyedRateLimiter } from '../../core/base/rate-limiter.ts'
+import { KeyedRateLimiter } from '../../core/base/token-bucket.ts'
 import type { Ledger } from '../ledger.ts'
 import { MEMBERS_MAX } from '../limits.ts'
 import { type Certificate, EDGE, type Message } from '../types.ts'

@@ -7,7 +7,7 @@
 // instead.
 
 import type { Random } from '../../core/base/machine-interface.ts'
-import { pickOne } from '../../core/base/random.ts'
+import { pickOne } from '../../core/base/collections.ts'
 import type { Backoff } from '../backoff.ts'
 import { ANSWER_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMemberMs } from './coordinates.ts'

@@ -4,7 +4,7 @@
 // has several transmissions.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { addToCount } from '../../core/base/counts.ts'
+import { addToCount } from '../../core/base/collections.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { MeshAnswer, MeshRequest } from './messages.ts'
 import type { RoutingEntry } from './routing-table.ts'

@@ -8,8 +8,7 @@
 // neighbour is available.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
-import { RateLimiter } from '../../core/base/rate-limiter.ts'
-import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, RateLimiter, take } from '../../core/base/token-bucket.ts'
 import { KIB, MIB, NEVER } from '../../core/base/units.ts'
 import { compareDistance, sharedBits } from '../key-space.ts'
 import { MESH_NEAREST_WANTED } from './limits.ts'

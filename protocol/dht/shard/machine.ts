@@ -18,8 +18,7 @@
 // 5. The in-memory state mirrors the store. A failed write changes neither.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
-import { RateLimiter } from '../../core/base/rate-limiter.ts'
-import type { Rate, TakeResult } from '../../core/base/token-bucket.ts'
+import { type Rate, RateLimiter, type TakeResult } from '../../core/base/token-bucket.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { parentPrefix, SHARD_BITS_MAX } from '../key-space.ts'
 import { ProviderSelection } from '../provider-selection.ts'

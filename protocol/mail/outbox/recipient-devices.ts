@@ -6,8 +6,7 @@
 // that were sent with it, so a device cannot confirm a message that it never got.
 
 import { backoffMs } from '../../core/base/backoff.ts'
-import { RateLimiter } from '../../core/base/rate-limiter.ts'
-import type { Rate } from '../../core/base/token-bucket.ts'
+import { type Rate, RateLimiter } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, KIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { lastNumber } from '../envelope-content.ts'

@@ -5,7 +5,7 @@
 // This file has what all hops share. layers.ts has the rules of the entry, middle and delivery hop.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { shuffled } from '../../core/base/random.ts'
+import { shuffled } from '../../core/base/collections.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { BoxContent } from '../crypto/boxes.ts'
 import { LAYERS } from '../directory.ts'

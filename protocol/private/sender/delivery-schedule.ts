@@ -6,7 +6,7 @@
 // whether or not it has messages.
 
 import type { Random } from '../../core/base/machine-interface.ts'
-import { shuffled } from '../../core/base/random.ts'
+import { shuffled } from '../../core/base/collections.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, SLOTS_PER_HOP } from '../limits.ts'
 

@@ -7,7 +7,7 @@
 // cell.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { pickOne } from '../../core/base/random.ts'
+import { pickOne } from '../../core/base/collections.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, type Layer, takeCensus } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'

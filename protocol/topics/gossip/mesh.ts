@@ -14,8 +14,7 @@
 // relay is down or loses messages, until it has worked for `stableMs` again.
 
 import type { Random } from '../../core/base/machine-interface.ts'
-import { RateLimiter } from '../../core/base/rate-limiter.ts'
-import type { Rate } from '../../core/base/token-bucket.ts'
+import { type Rate, RateLimiter } from '../../core/base/token-bucket.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import type { Permit, TopicMessage } from '../message.ts'

@@ -2,7 +2,7 @@
 // `npm run test:long -- fuzz` fuzzes them.
 
 import { parseTrackerRequest } from '../../../protocol/compat/tracker/requests.ts'
-import { parseJsonFields } from '../../../protocol/core/base/json.ts'
+import { parseJsonFields } from '../../../protocol/core/base/parsing.ts'
 import { type Decoders, ofText } from '../../support/decoder.ts'
 
 export const decoders: Decoders = {

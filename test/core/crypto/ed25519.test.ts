@@ -7,7 +7,7 @@ import { sha512 } from '@noble/hashes/sha2.js'
 import { expect, it } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
-import { pureEd25519 } from '../../../protocol/core/crypto/pure-ed25519.ts'
+import { pureEd25519 } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 
 const native = nativeEd25519(crypto.subtle as unknown as Subtle)

@@ -5,8 +5,12 @@
 import { createHash } from 'node:crypto'
 import { identitySignatures } from '../../../protocol/core/crypto/identity-keys.ts'
 import { pureAead, pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
-import { pureGcm, pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
-import { pureEd25519 } from '../../../protocol/core/crypto/pure-ed25519.ts'
+import {
+  pureEd25519,
+  pureGcm,
+  pureHash,
+  pureKem,
+} from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
 /** Returns pseudorandom bytes that are the same in each run. */

@@ -4,7 +4,7 @@
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { nowMs } from '../../../client/core/base/clock.ts'
-import { Failures } from '../../../client/core/base/failures.ts'
+import { Failures } from '../../../client/core/base/status-report.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import { newIdentity } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'

@@ -2,9 +2,13 @@
 
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
-import { EDGE_RETURN_PERIOD_MS, EDGE_STEADY_MS } from '../../../protocol/core/failover/limits.ts'
+import {
+  EDGE_PAUSE_MAX_MS,
+  EDGE_RETURN_PERIOD_MS,
+  EDGE_RETURN_SPREAD_MS,
+  EDGE_STEADY_MS,
+} from '../../../protocol/core/failover/limits.ts'
 import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
-import { EDGE_PAUSE_MAX_MS, EDGE_RETURN_SPREAD_MS } from '../../../protocol/core/failover/timing.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
 /**

@@ -2,14 +2,13 @@
 
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
-import { EDGE_STEADY_MS } from '../../../protocol/core/failover/limits.ts'
-import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
 import {
   EDGE_FAILURES_MAX,
   EDGE_PAUSE_MIN_MS,
+  EDGE_STEADY_MS,
   SUSPECT_TEST_INTERVAL_MS,
-} from '../../../protocol/core/failover/timing.ts'
-import type { FailoverInput } from '../../../protocol/core/failover/types.ts'
+} from '../../../protocol/core/failover/limits.ts'
+import { type FailoverInput, FailoverMachine } from '../../../protocol/core/failover/machine.ts'
 
 /**
  * A failover machine with several edges, of which the first is in use. The clock advances only when

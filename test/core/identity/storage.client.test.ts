@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 import {
   RECENT_CONNECTIONS_MAX,
   withDeviceSession,
-} from '../../../client/core/identity/device-session.ts'
+} from '../../../client/core/identity/load-identity.ts'
 import { newIdentity } from '../../../client/core/identity/identity.ts'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'

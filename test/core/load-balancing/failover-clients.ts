@@ -2,8 +2,11 @@
 // real failover machine (protocol/core/failover/). Measures how quickly the clients fail over and
 // return, and the peak arrivals per second.
 
-import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
-import type { FailoverEffect, FailoverInput } from '../../../protocol/core/failover/types.ts'
+import {
+  type FailoverEffect,
+  type FailoverInput,
+  FailoverMachine,
+} from '../../../protocol/core/failover/machine.ts'
 import { MachineHost } from '../../sim/machine-host.ts'
 import { Random } from '../../sim/random.ts'
 import { START_TIME_MS, World } from '../../sim/simulator.ts'

@@ -4,7 +4,7 @@
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { leaseClockMs, nowMs, setAlarm } from '../../../client/core/base/clock.ts'
 import { setLeaseAlarm } from '../../../client/core/base/lease-alarm.ts'
-import { watchNetwork } from '../../../client/core/base/page-events.ts'
+import { watchNetwork } from '../../../client/core/base/platform.ts'
 
 const HOUR_MS = 3_600_000
 const shiftDate = (ms: number) => vi.setSystemTime(Date.now() + ms)

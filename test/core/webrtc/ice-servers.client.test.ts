@@ -3,10 +3,10 @@
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import { Failures } from '../../../client/core/base/failures.ts'
+import { Failures } from '../../../client/core/base/status-report.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import type { EdgeClient } from '../../../client/core/edge/edge-client.ts'
-import type { EdgeInfo } from '../../../client/core/edge/edge-info.ts'
+import type { EdgeInfo } from '../../../client/core/edge/requests.ts'
 import type { Edges } from '../../../client/core/edge/edges.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { IceServers } from '../../../client/core/webrtc/ice-servers.ts'

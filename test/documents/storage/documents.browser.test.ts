@@ -7,7 +7,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 import { pageScript } from '../../support/page-script.ts'
 
 const APP = `import { connect } from './test/support/connect.ts'
-import { openPrivateDocument } from './client/documents/index.ts'
+import { openPrivateDocument } from '../../../client/documents/index.ts'
 export async function open(edge, name) {
   globalThis.waypost = await connect(edge, { identity: 'me' })
   globalThis.notes = await openPrivateDocument(waypost, name).ready

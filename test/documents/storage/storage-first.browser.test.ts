@@ -12,7 +12,7 @@ import { newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { deviceDirectory, newUser } from '../../support/users.ts'
-import { Browser } from '../server/logins/login-app.ts'
+import { Browser } from '../../server/logins/login-app.ts'
 
 const APP = `import { createClient } from 'waypost'
 import { openDocument, openPrivateDocument } from 'waypost/documents'

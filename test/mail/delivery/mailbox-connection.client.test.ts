@@ -2,7 +2,7 @@
 // acknowledged, and the newest connection takes over the mailbox.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { Failures } from '../../../client/core/base/failures.ts'
+import { Failures } from '../../../client/core/base/status-report.ts'
 import { Edges } from '../../../client/core/edge/edges.ts'
 import { createEdgeAccess } from '../../../client/core/host/edge-access.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'

@@ -6,8 +6,10 @@ import {
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { PONG_SHORT_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/ping-schedule.ts'
-import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import {
+  JOIN_TIMEOUT_MS,
+  PONG_SHORT_TIMEOUT_MS,
+} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
   CLOSE_CODE_BASE,

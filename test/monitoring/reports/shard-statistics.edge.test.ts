@@ -9,9 +9,9 @@ import { SHARD_CALL_REQUESTS_MAX } from '../../../protocol/dht/shard/machine.ts'
 import { READS_REPORTED_AFTER_MS } from '../../../protocol/dht/shard/monitor.ts'
 import { findListing } from '../../admin/blacklist/listings.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
-import { newPeer, putValue, randomBytes } from '../../dht/http.edge.ts'
-import { keyOf, peerOf, signedOf, valueRecord } from '../../dht/sample-records.ts'
-import { askShard, shardObject } from '../../dht/shard-objects.edge.ts'
+import { newPeer, putValue, randomBytes } from '../../dht/edge/http.edge.ts'
+import { keyOf, peerOf, signedOf, valueRecord } from '../../dht/records/sample-records.ts'
+import { askShard, shardObject } from '../../dht/edge/shard-objects.edge.ts'
 import { metricsObject, service } from '../network.edge.ts'
 
 const health = async (network: string) => (await service.status(network)).health

@@ -3,7 +3,7 @@
 
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url, toHex } from '../../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../../protocol/core/base/json.ts'
+import { parseJsonFields } from '../../../protocol/core/base/parsing.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import {

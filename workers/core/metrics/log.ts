@@ -2,7 +2,7 @@
 // contains the route's pattern, but never headers, addresses or bodies. Anything in an error that
 // looks like a key, a pass or an id is redacted.
 
-import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
+import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import {
   LOG_ID_MAX,
   LOG_LINES_BURST,

@@ -1,7 +1,7 @@
 // Tracks the timing, failure and trace spans of one request, decides which requests are traced, and
 // sends their spans to the OpenTelemetry collector.
 
-import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
+import { RateLimiter } from '../../../protocol/core/base/token-bucket.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import {
   exportRequest,

@@ -5,7 +5,7 @@
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { type ByteStream, readStream } from '../../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import {
   bodyDeadlineMs,

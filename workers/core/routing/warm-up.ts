@@ -20,7 +20,7 @@ import {
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { getKeyRing, hash } from '../edge-keys.ts'

@@ -7,7 +7,7 @@
 // key that the edge has issued for this tunnel.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
-import { parseJsonFields } from '../../base/json.ts'
+import { parseJsonFields } from '../../base/parsing.ts'
 import { KIB, MIB } from '../../base/units.ts'
 
 /**

@@ -12,7 +12,7 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { DropReason } from '../../base/drops.ts'
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
-import { RateLimiter } from '../../base/rate-limiter.ts'
+import { RateLimiter } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import type { DeclineReason } from '../../wire/frame-registry.ts'
 import type { SignalOf } from '../../wire/signal-frames.ts'

@@ -14,7 +14,7 @@
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
-import { pickOne } from '../../../core/base/random.ts'
+import { pickOne } from '../../../core/base/collections.ts'
 import { compareBytes, compareDistance, sharedBits } from '../../key-space.ts'
 import {
   DISCOVERY_BITS_MAX,

@@ -1,3 +1,0 @@
-// This file has been merged into another.
-
-export * from './load-identity.ts'
