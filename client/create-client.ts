@@ -21,8 +21,8 @@ import {
   parseOptions,
 } from './core/client-options.ts'
 import { loadIdentities, openParts } from './core/client-parts.ts'
-import { sendFirstRequestOfPage } from './core/edge/login-request.ts'
-import type { LoginSession } from './core/edge/login-session.ts'
+import { sendFirstRequestOfPage } from './core/login/login-request.ts'
+import type { LoginSession } from './core/login/login-session.ts'
 import { openSuite } from './core/identity/open-suite.ts'
 import { loadBuiltIns, startClient } from './start-client.ts'
 

@@ -14,8 +14,8 @@ import type { LocalParts, ReplaceOption } from './core/client-parts.ts'
 import type { EdgeSockets } from './core/edge/edge-client.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
-import type { Rows } from './core/identity/database.ts'
-import { encryptedStorage } from './core/identity/encrypted-storage.ts'
+import type { Rows } from './core/identity/database/database.ts'
+import { encryptedStorage } from './core/identity/database/encrypted-storage.ts'
 import { rootFromSecret } from './core/identity/identity-secret.ts'
 import { loadIdentity } from './core/identity/load-identity.ts'
 import type { OpenIdentity } from './core/identity/open-identity.ts'
@@ -23,7 +23,7 @@ import { openSuite } from './core/identity/open-suite.ts'
 import { attachClient, loadBuiltIns } from './start-client.ts'
 
 // server/member/ needs these to implement `Rows` on top of the Durable Object's storage.
-export { type Fence, wrapStorageErrors } from './core/identity/database.ts'
+export { type Fence, wrapStorageErrors } from './core/identity/database/database.ts'
 export type { EdgeSockets, Rows }
 
 const STORAGE_KEY_LABEL = utf8('waypost/1 hosted storage key')

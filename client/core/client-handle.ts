@@ -31,7 +31,7 @@ import { report } from './base/listeners.ts'
 import { Channels } from './channels/channels.ts'
 import { type ApplicationSide, buildStatus, type WaypostClient } from './client.ts'
 import { ClientSender } from './client-sender.ts'
-import type { FirstRequest } from './edge/login-request.ts'
+import type { FirstRequest } from './login/login-request.ts'
 import { setBlockedAndSave } from './room/blocked-peers.ts'
 import { type OpenRoom, openRoom } from './room/open-room.ts'
 

@@ -39,7 +39,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'It reads only what the same device or edge has stored or written.': [
     'client/agreement/member-store.ts',
     'client/core/identity/load-identity.ts',
-    'client/core/identity/sqlite.ts',
+    'client/core/identity/database/sqlite.ts',
     'client/dht/content/block-store.ts',
     'client/dht/sequence-store.ts',
     'client/mail/mailboxes/mailboxes.ts',

@@ -1,8 +1,8 @@
 // The first request to the login handler leaves long before the code that reads its answer arrives.
 
 import { afterEach, expect, test, vi } from 'vitest'
-import { allowsOfflineStart, awaitAnswer } from '../../client/core/edge/login-handler.ts'
-import { sendFirstRequest } from '../../client/core/edge/login-request.ts'
+import { allowsOfflineStart, awaitAnswer } from '../../client/core/login/login-handler.ts'
+import { sendFirstRequest } from '../../client/core/login/login-request.ts'
 
 const OPTIONS = { edge: '/edge' }
 

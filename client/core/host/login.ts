@@ -16,15 +16,15 @@ import {
   awaitAnswer,
   callLoginHandler,
   checkAuth,
-} from '../edge/login-handler.ts'
+} from '../login/login-handler.ts'
 import {
   type Auth,
   type FirstRequest,
   lastUserKey,
   pageStorage,
   sendFirstRequest,
-} from '../edge/login-request.ts'
-import { LoginSession, requireSecret, signedOutError } from '../edge/login-session.ts'
+} from '../login/login-request.ts'
+import { LoginSession, requireSecret, signedOutError } from '../login/login-session.ts'
 import { identitiesIn, markOutdated } from '../identity/identity-manager.ts'
 import {
   formatUser,
@@ -32,7 +32,7 @@ import {
   type NetworkUser,
   parseUser,
   toIdentityName,
-} from '../identity/identity-name.ts'
+} from '../login/identity-name.ts'
 import type { Storage } from '../identity/storage.ts'
 
 interface LoginOptions extends ClientOptions {

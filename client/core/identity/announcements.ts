@@ -4,7 +4,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { openTabChannel } from '../base/platform.ts'
-import type { Database, Device } from './database.ts'
+import type { Database, Device } from './database/database.ts'
 
 /** A message is the identity's new id, or this if it has been deleted. */
 const DELETED = ''

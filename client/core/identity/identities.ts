@@ -11,7 +11,7 @@ import {
 import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { Identities, PersistentIdentity } from '../api.ts'
 import { announceDeletion } from './announcements.ts'
-import type { Database, StoredIdentity } from './database.ts'
+import type { Database, StoredIdentity } from './database/database.ts'
 import {
   checkName,
   checkPassphrase,

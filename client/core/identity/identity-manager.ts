@@ -11,7 +11,7 @@ import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage
 import type { IdentitySecret } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import { watchIdentityEnd } from './announcements.ts'
-import type { Database } from './database.ts'
+import type { Database } from './database/database.ts'
 import {
   replaceIdentity,
   SECRET_LOCK,

@@ -13,7 +13,7 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import type { IdentitySecret } from '../api.ts'
 import { announceNewId, replacedError } from './announcements.ts'
-import type { Database, StoredIdentity } from './database.ts'
+import type { Database, StoredIdentity } from './database/database.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import {
   changesForNewKey,

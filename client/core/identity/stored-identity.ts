@@ -21,11 +21,11 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import { checkOptions } from '../base/options.ts'
 import { requireSubtle } from '../base/platform.ts'
-import type { Database, Device, StoredIdentity } from './database.ts'
-import { encryptedStorage } from './encrypted-storage.ts'
-import { browserDevice } from './indexeddb.ts'
+import type { Database, Device, StoredIdentity } from './database/database.ts'
+import { encryptedStorage } from './database/encrypted-storage.ts'
+import { browserDevice } from './database/indexeddb.ts'
 import { openSuite } from './open-suite.ts'
-import { nodeDevice } from './sqlite.ts'
+import { nodeDevice } from './database/sqlite.ts'
 import type { Storage } from './storage.ts'
 
 /** Where an identity is stored, and how to open it. */

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Device } from '../../../client/core/identity/database.ts'
-import { nodeDevice } from '../../../client/core/identity/sqlite.ts'
+import type { Device } from '../../../client/core/identity/database/database.ts'
+import { nodeDevice } from '../../../client/core/identity/database/sqlite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 
 it('empties the log once a reader has finished, without another write', async () => {

@@ -8,9 +8,9 @@
 // another tab may have created a new database of the same name, with other keys. To recognize that,
 // each database has an empty object store with a random name, which we compare after reopening.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
-import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
+import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../../protocol/core/base/promises.ts'
+import { PEER_ID_BYTES } from '../../../../protocol/core/identity/peer-id.ts'
 import {
   type Database,
   type Device,
@@ -23,7 +23,7 @@ import {
   throwDeleted,
   wrapStorageErrors,
 } from './database.ts'
-import type { Changes, LockOptions } from './storage.ts'
+import type { Changes, LockOptions } from '../storage.ts'
 
 const NAME_PREFIX = 'waypost identity '
 const NO_RETRIES = 0

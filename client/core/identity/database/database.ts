@@ -2,10 +2,10 @@
 // each identity, whose rows are already encrypted (encrypted-storage.ts). indexeddb.ts implements
 // both for browsers, and sqlite.ts for Node.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { identityError } from '../../../protocol/core/base/identity-errors.ts'
-import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import type { Changes, LockOptions, Processes } from './storage.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { identityError } from '../../../../protocol/core/base/identity-errors.ts'
+import type { SubtleKey } from '../../../../protocol/core/crypto/subtle-crypto.ts'
+import type { Changes, LockOptions, Processes } from '../storage.ts'
 
 /** Where identities are stored: in a browser's IndexedDB, or in a directory under Node. */
 export interface Device {

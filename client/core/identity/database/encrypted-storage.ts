@@ -4,18 +4,18 @@
 // A key is a path such as `outbox/carol/17`. Its *row key* hides the names in that path, but keeps
 // its folders and the order of its numbers, so a range of keys is also a range of rows.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
 import {
   decodeEntry,
   type EntryEncryption,
   encodeEntry,
   entryEncryption,
-} from '../../../protocol/core/identity/storage/entry-encryption.ts'
-import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
+} from '../../../../protocol/core/identity/storage/entry-encryption.ts'
+import type { StorageCrypto } from '../../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Fence, Row, Rows } from './database.ts'
-import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } from './storage.ts'
+import type { Changes, Commit, EntryRange, LockOptions, Storage, StorageEntry } from '../storage.ts'
 
 /**
  * Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes
