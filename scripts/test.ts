@@ -1,5 +1,5 @@
-// `npm test` runs one of the suites in test/suites.ts, and meanwhile checks lint and types. Nothing
-// is retried. The summary contains the line `N passed, N failed`, which CI systems read.
+// `npm test` runs one of the suites in test/suites.ts, and meanwhile checks types. Nothing is
+// retried. The summary contains the line `N passed, N failed`, which CI systems read.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -20,8 +20,8 @@ import {
 import { type Check, runCheck } from './test/run-check.ts'
 import { runVitest } from './test/run-vitest.ts'
 
-const USAGE = `npm test                   Lint, types, and a selection of tests for every feature
-npm test -- --integration  The further tests that CI runs
+const USAGE = `npm test                   The product's types, and the quicker tests of every feature
+npm test -- --integration  What CI runs after that: lint, all types, and further tests
 npm test -- --all          Everything, with all random cases
 npm test -- PATH…          Only the tests in these files or folders
 npm test -- --strict       Also fail if a test is skipped for an undeclared reason`
@@ -72,13 +72,14 @@ function selectChecks(): Check[] {
     return []
   }
 
-  const typecheck: Check = {
-    script: 'typecheck',
-    args: flags.all || flags.integration ? ['--all'] : [],
+  if (!flags.all && !flags.integration) {
+    return [{ script: 'typecheck', args: ['--product'] }]
   }
 
-  // CI runs the integration tests after `npm test`, which has already linted everything.
-  return flags.integration ? [typecheck] : [typecheck, { script: 'lint', args: [] }]
+  return [
+    { script: 'typecheck', args: ['--all'] },
+    { script: 'lint', args: [] },
+  ]
 }
 
 /** Resolves to the checks that have failed. */

@@ -1,4 +1,6 @@
-// What switches on each feature that applies to a whole client. Test clients have all of them.
+// The features that a test client has unless its test passes other `features`. They change how the
+// core sends and connects, so the core's own tests should run with them. Any other feature is
+// switched on by its own tests, and needs no line here.
 
 export { enableConnections as connections } from '../client/connections/index.ts'
 export { openMail as mail } from '../client/mail/index.ts'

@@ -1,80 +1,79 @@
 // Which test files run when. The choice never depends on what has changed, and a file runs whole.
 //
-// - `standard` is what `npm test` runs, in about four minutes on two cores.
-// - `integration` is what CI runs after that, so that both fit into twenty minutes.
+// - `standard` is what `npm test` runs, in about four minutes on two cores. It protects users.
+// - `integration` is what CI runs after that, so that both take well under thirty minutes.
 // - `all` runs every night and before a release.
 //
-// The contract suite always runs whole in CI, because `integration` takes whatever `standard`
-// leaves.
+// A new file needs no entry here. A machine test or a simulation joins `standard`. A test in
+// workerd joins `integration`, as does a test with a real edge whose name says that it is about
+// access or attacks. The other tests with real parts cost far more, and run only with `all`.
 //
-// A new machine test or simulation is part of `standard` by itself. Tests with real parts cost far
-// more, so those are listed here by what they catch. Patterns leave out `test/` and `.test.ts`.
+// A pattern is a file's name without `.test.ts`, after any of the folders that it is in. So
+// `mail/*.client` matches at any depth below any folder named `mail`.
 
 import { globSync } from 'node:fs'
-import { posix } from 'node:path'
 import { root, withForwardSlashes } from '../scripts/paths.ts'
 
-const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
+const WITH_REAL_PARTS = ['*.{browser,build,client,edge,faults,recipes}']
+
+/** These test the documentation, the repository and the tests' own tools, and not the product. */
+const TOOLING = ['project/{docs,repository}/*', 'support/released', 'faults/check', 'simulator.sim']
 
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
-const EXPENSIVE = [
+const SLOW = [
   'agreement/proofs',
   'attachments/transfers.sim',
-  'compat/y-websocket/memory',
   'compute/averaging.sim',
   'connections/{limits.sim,topology}',
-  'contract/{documents/durability,documents/readiness,mail/devices,mail/outcomes}.sim',
+  'contract/{durability,readiness,devices,outcomes}.sim',
   'contract/rooms/{delivery,membership,recipients,timeouts}.sim',
-  'core/load-balancing/strategies.sim',
-  'core/room/{broadcasts.sim,client/send-queue,host.sim,server/invariants}',
-  'core/streams/schedules',
   'dag/dag.sim',
-  'dht/mesh/{mesh.sim,discovery/discovery}',
+  'dht/{mesh.sim,discovery}',
   'documents/{checkpoints,hostile-members,offline-attachments,presence}.sim',
-  'documents/{room-document,schedules,typists}.sim',
-  'documents/{identity-replacement,interruptions,life-cycle}.sim',
-  'mail/crypto/{forgeries,implementations,secrecy}',
-  'mail/delivery/{bursts,refused-puts}.sim',
+  'documents/{identity-replacement,interruptions,life-cycle,room-document,schedules,typists}.sim',
+  'load-balancing/strategies.sim',
+  'mail/{forgeries,implementations,secrecy,bursts.sim,refused-puts.sim}',
   'mail-history/*.sim',
   'private/{attacks,routes}.sim',
-  'project/access/removed-device.sim',
-  'project/{cli/cli,cli/vars,docs/docs-code,docs/reference,package/worker-bundle}',
-  'project/repository/{long-runs,package-folders}',
+  'project/{removed-device.sim,cli,vars,worker-bundle}',
   'server/large-log',
-  'sim/clients/{crowded-room,extra-connections,link-lifetime}.sim',
-  'topics/{simulation/losses.sim,simulation/topics.sim,unreliable-traffic}',
+  'streams/schedules',
+  'topics/{losses.sim,topics.sim,unreliable-traffic}',
   'users/verification.sim',
+  'y-websocket/memory',
+
+  // Rooms and links.
+  '{broadcasts.sim,host.sim,send-queue,server/invariants}',
+  '{crowded-room,extra-connections,link-lifetime}.sim',
 ]
 
-/** These need no edge either, but take too long even for CI. */
-const VERY_EXPENSIVE = ['sim/clients/year/year.sim']
+/** This needs no edge either, but takes too long even for CI. */
+const TOO_SLOW = ['year.sim']
 
+/** The tests with real parts that `npm test` runs. */
 const STANDARD = [
+  // The short form of the contract suite, besides its quicker simulations.
+  'contract/{messages,file-labels,mail,documents}.client',
+
   // Who gets in, and what they may do there.
-  'core/admission/{admission,passes}.edge',
-  'core/access/*.edge',
-  'core/rate-limit/{rate-limit,load-shedding}.edge',
-  'project/access/route-access.edge',
-  'project/access/{link-rights,socket-rights}.client',
-  'users/attacks.client',
+  '{admission,passes,leases,rate-limit,load-shedding,route-access}.edge',
+  '{link-rights,socket-rights,users/attacks}.client',
 
   // Rooms, links and messages.
-  'core/signaling-room/{membership,refusals,stale-sockets}.edge',
-  'core/routes/{http,tunnel,turn}.edge',
-  'core/edge-connection/transport.client',
-  'contract/rooms/file-labels.client',
-  'core/api/forgery.client',
+  '{membership,refusals,stale-sockets}.edge',
+  'core/{http,tunnel,turn}.edge',
+  'core/{transport,forgery}.client',
 
   // Stored data must not be lost, repeated or forged.
-  'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
+  'mail/{mailbox-*,store}.edge',
   'documents/recovery.client',
   'dht/{http,shard-store}.edge',
   'dht/{block-server,block-store}.client',
 
   // The remaining features.
-  'admin/{blacklist/blacklist,drain/drain,protection/protection,recovery/storage}.edge',
+  'admin/{blacklist,drain,protection,storage}.edge',
   'agreement/closed-edge.client',
-  'compat/*/*.edge',
+  'compat/*.edge',
   'compute/compute.client',
   'connections/origin.edge',
   'media/early-signals.client',
@@ -86,68 +85,46 @@ const STANDARD = [
   'topics/relay.edge',
 
   // What only a browser can show.
-  'core/webrtc/connection.browser',
+  'webrtc/connection.browser',
 ]
 
+/** The tests with real parts that CI runs, unless `npm test` has already run them. */
 const INTEGRATION = [
-  ...EXPENSIVE,
-  'contract/**/*',
-  '**/*.edge',
-  'project/{repository/test-runner,cli/turn-setup}.client',
-  'core/streams/streams.client',
-  'dag/dag.client',
-  'recipes/named-versions.client',
-  'project/features/object-calls.client',
+  'contract/*',
+  '*.edge',
+
+  // Access control, and the features that hold users' data and keys.
+  '{access,*attacks,closed-edge}.client',
+  'core/{access,admission}/*.client',
+  'project/{removed-device,stale-sockets}.client',
+  '{documents,mail,server,users}/*.client',
+  'serve-bodies.build',
 
   // The way from a clone or the package to a running app.
-  'project/cli/{doctor.client,start.faults,wrangler-deploy.client,wrangler-dev.client}',
-  'project/package/{imports,package}.build',
-  'project/releases/*.client',
+  'project/{doctor,example-logins,test-runner,turn-setup,wrangler-*}.client',
+  'project/{start.faults,imports.build,package.build,releases/*.client}',
 
-  // Access control and recovery from a theft.
-  '**/{access,attacks,closed-edge}.client',
-  'core/{access,admission}/*.client',
-  'documents/{evasion,first-check,peer-rights,sharing,tokens}.client',
-  'project/access/{removed-device,stale-sockets}.client',
-  'project/cli/serve-bodies.build',
-  'server/{hostile-callers,login,login-*,secrets}.client',
-  'server/room-{attachments,log,successor}.client',
-  'server/{erase-user,webhook}.client',
-  'project/docs/example-logins.client',
-  'users/*.client',
-
-  // Data that must survive outages and crashes.
-  'admin/recovery/backup.client',
+  // Other data that must survive outages and crashes.
+  'admin/backup.client',
   'attachments/attachments.client',
-  'core/api/{compression,invalid-arguments,partysocket,passwords,room-cryptography}.client',
-  'core/identity/{identity-secret,storage,tab-lock}.client',
-  'dht/{balancer,content}.client',
-  'dht/mesh/departure.client',
-  'documents/{attachment-attacks,log-and-storage}.client',
-  'mail/delivery/{ageing,guarantees,mailbox-requests}.client',
-  'topics/verification.client',
-  'mail/attacks/false-answers.client',
-  '{faults/short,mail/faults/mailbox}.faults',
+  'core/{compression,invalid-arguments,partysocket,passwords,room-cryptography,streams}.client',
+  'core/{identity-secret,storage,tab-lock}.client',
+  'dag/dag.client',
+  'dht/{balancer,content,departure}.client',
+  '{project/object-calls,recipes/named-versions,topics/verification}.client',
+  '{short,mail/mailbox}.faults',
 
   // Pages, browser storage, calls and TURN.
-  'core/identity/storage.browser',
-  'core/page/page-size.browser',
-  'core/streams/large-files.browser',
-  'core/webrtc/{relay,turn}.browser',
-  'documents/documents.browser',
-  'media/calls.browser',
-  'project/docs/readme.browser',
-  'react/react.browser',
-  'server/login.browser',
+  'core/{storage,page-size,large-files,relay,turn}.browser',
+  '{documents,calls,readme,react,server/login}.browser',
 ]
 
 const WITH_CHROMIUM = [
-  '**/*.browser',
-  'conformance/conformance.build',
+  '*.browser',
+  '{conformance,first-app}.build',
   'examples/{functions,nextjs,partykit,workspace}.build',
-  'faults/short.faults',
-  'project/docs/first-app.build',
-  'recipes/{pages,webassembly}.recipes',
+  'short.faults',
+  '{pages,webassembly}.recipes',
 ]
 
 const all = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] })
@@ -157,10 +134,12 @@ const all = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_module
 /** Throws if a pattern matches nothing, so that a renamed file cannot drop out unnoticed. */
 function findFiles(patterns: readonly string[]): ReadonlySet<string> {
   const files = patterns.flatMap(expandBraces).flatMap((pattern) => {
-    const glob = `test/${pattern}.test.ts`
-    const matches = all.filter((file) =>
-      glob.includes('*') ? posix.matchesGlob(file, glob) : file === glob,
-    )
+    const source = `/${pattern}.test.ts`
+      .replaceAll('.', '\\.')
+      .replaceAll('/', '/(?:.+/)?')
+      .replaceAll('*', '[^/]*')
+    const expression = new RegExp(`${source}$`)
+    const matches = all.filter((file) => expression.test(file))
     if (matches.length === 0) {
       throw new Error(`test/suites.ts lists ${pattern}, but there is no such test`)
     }
@@ -180,12 +159,20 @@ export function expandBraces(pattern: string): string[] {
   return choices.split(',').flatMap((choice) => expandBraces(pattern.replace(braces, choice)))
 }
 
-const costly = findFiles([...WITH_REAL_PARTS, ...EXPENSIVE, ...VERY_EXPENSIVE])
-const chosen = findFiles(STANDARD)
-const standard = all.filter((file) => chosen.has(file) || !costly.has(file))
-const integration = [...findFiles(INTEGRATION)].filter((file) => !standard.includes(file))
+const needListing = findFiles([...WITH_REAL_PARTS, ...TOO_SLOW])
+const postponed = findFiles([...TOOLING, ...SLOW])
+const listedInStandard = findFiles(STANDARD)
+const listedInIntegration = findFiles(INTEGRATION)
 
-export const SUITES = { standard, integration, all }
+const isStandard = (file: string) =>
+  needListing.has(file) ? listedInStandard.has(file) : !postponed.has(file)
+const isInCi = (file: string) => !needListing.has(file) || listedInIntegration.has(file)
+
+export const SUITES = {
+  standard: all.filter(isStandard),
+  integration: all.filter((file) => isInCi(file) && !isStandard(file)),
+  all,
+}
 
 /** Without Chromium, these files are reported as skipped instead of being imported. */
 export const FILES_WITH_CHROMIUM = findFiles(WITH_CHROMIUM)

@@ -3,11 +3,9 @@
 
 import { readFrames } from '../../client/compute/stream-frames.ts'
 import { decodeValues } from '../../protocol/compute/averaging/compression.ts'
-import { tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { chunksOf, type Decoders, unlessEmpty } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
-  'protocol/compute/frames.ts': { tryDecodeFrame },
   'protocol/compute/averaging/compression.ts': {
     plainValues: (bytes) => decodeValues(bytes, 8, 'none'),
     int8Values: (bytes) => decodeValues(bytes, 8, 'int8'),

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { Reader } from '../../protocol/core/base/bytes.ts'
 import { read, trackedFiles } from '../project/repository/repository-files.ts'
 import { checkDecoder } from '../support/decoder.ts'
-import { byName, FEATURES, lineOf, loadDecoders, readCorpus } from './corpus.ts'
+import { byName, FEATURES, lineOf, loadDecoders, readCorpus, readList } from './corpus.ts'
 import { NOT_FUZZED } from './not-fuzzed.ts'
 
 /** Matches code that reads bytes itself, or describes a binary format. */
@@ -40,8 +40,8 @@ describe('the list of decoders', () => {
   it('includes all code that reads bytes, unless there is a reason not to fuzz it', async () => {
     const listedIn = new Map<string, string>()
     for (const feature of FEATURES) {
-      for (const file of Object.keys(await loadDecoders(feature))) {
-        listedIn.set(file, read(`test/${feature}/decoders.ts`))
+      for (const [file, decoders] of Object.entries(await loadDecoders(feature))) {
+        listedIn.set(file, [readList(feature), ...Object.keys(decoders)].join(' '))
       }
     }
 
@@ -67,7 +67,7 @@ describe('the list of decoders', () => {
 
     expect(
       forgotten,
-      "Add these to the decoders.ts of their feature's tests, or to test/fuzz/not-fuzzed.ts",
+      'These are not fuzzed. See "Adding a decoder" in test/fuzz/README.md',
     ).toEqual([])
   })
 })

@@ -22,12 +22,15 @@ import { checkDecoder, type Decoder } from '../support/decoder.ts'
 import type { LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
 import {
   byName,
-  decodersPath,
+  corpusPath,
   type Entry,
   FEATURES,
+  findPlainDecoders,
   lineOf,
+  listPath,
   loadDecoders,
   readCorpus,
+  readList,
   writeCorpus,
 } from './corpus.ts'
 import { shapeOf } from './target.ts'
@@ -46,16 +49,28 @@ function jazzerCommand(): string {
   return join(JAZZER, 'node_modules/@jazzer.js/core/dist/cli.js')
 }
 
+/** Returns a module that imports the decoders of `loadDecoders` statically, in the same order. */
+function targetModule(feature: string): string {
+  const specifier = (path: string) => JSON.stringify(join(root, path))
+  const plain = findPlainDecoders(feature)
+
+  return [
+    "import { targetOf } from './target.ts'",
+    readList(feature) === undefined
+      ? 'const decoders = {}'
+      : `import { decoders } from ${specifier(listPath(feature))}`,
+    ...plain.map(({ file, name }) => `import { ${name} } from ${specifier(file)}`),
+    `export const fuzz = targetOf({ ...decoders, plain: { ${plain.map(({ name }) => name)} } })`,
+  ].join('\n')
+}
+
 /**
  * Runs Jazzer.js in `folder`, on a bundle of the feature's decoders, because it cannot instrument
  * TypeScript modules.
  */
 function runJazzer(feature: string, folder: string, seconds: number, seed: number) {
-  const contents = `import { decoders } from ${JSON.stringify(decodersPath(feature))}
-    import { targetOf } from './target.ts'
-    export const fuzz = targetOf(decoders)`
   const outfile = join(folder, 'bundle.mjs')
-  const stdin = { contents, resolveDir: import.meta.dirname }
+  const stdin = { contents: targetModule(feature), resolveDir: import.meta.dirname }
   buildSync({ stdin, outfile, bundle: true, format: 'esm', platform: 'node', packages: 'external' })
 
   const jazzer = [
@@ -239,7 +254,7 @@ async function fuzz(
   if (status !== 0) {
     print(log.split('\n').slice(-40).join('\n'))
     const fault = existsSync(join(folder, 'finding'))
-      ? `This input fails. Add it to test/${feature}/decoders.corpus: ${lineOf(entryAt(join(folder, 'finding')))}`
+      ? `This input fails. Add it to ${corpusPath(feature)}: ${lineOf(entryAt(join(folder, 'finding')))}`
       : 'Jazzer.js failed without a finding. Its output is above.'
 
     return { faults: [fault], counts: { executions } }
@@ -263,7 +278,7 @@ async function fuzz(
   )
   return {
     faults: stuck.map(
-      (name) => `${name} accepted no input. Add a valid one to test/${feature}/decoders.corpus.`,
+      (name) => `${name} accepted no input. Add a valid one to ${corpusPath(feature)}.`,
     ),
     counts: {
       decoders: names.length,

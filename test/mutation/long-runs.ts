@@ -8,6 +8,7 @@ import { installFolder } from '../../scripts/install-folder.ts'
 import { dist, root } from '../../scripts/paths.ts'
 import type { LongRunResult, LongRuns } from '../support/long-run.ts'
 import { AREAS, type Area, rangesOf } from './areas.ts'
+import { findAllOutdated, findOutdated } from './quotes.ts'
 import { describeMutant, type Mutant, readExplained } from './survivors.ts'
 
 const STRYKER = join(import.meta.dirname, 'stryker')
@@ -103,6 +104,11 @@ function judge(name: string, { files }: Report) {
 }
 
 function testArea(name: string, area: Area): LongRunResult {
+  const outdated = findOutdated(name, area)
+  if (outdated.length > 0) {
+    return { faults: outdated, counts: {} }
+  }
+
   const folder = join(dist, 'mutation', name)
   const config = configOf(area, relative(root, folder))
   mkdirSync(folder, { recursive: true })
@@ -124,6 +130,9 @@ function testArea(name: string, area: Area): LongRunResult {
   return { faults, counts: { ...counts, report: config.htmlReporter.fileName } }
 }
 
-export const runs: LongRuns = Object.fromEntries(
-  Object.entries(AREAS).map(([name, area]) => [name, { run: () => testArea(name, area) }]),
-)
+export const runs: LongRuns = {
+  quotes: { run: () => ({ faults: findAllOutdated(), counts: {} }) },
+  ...Object.fromEntries(
+    Object.entries(AREAS).map(([name, area]) => [name, { run: () => testArea(name, area) }]),
+  ),
+}

@@ -2,20 +2,16 @@
 // `npm run test:long -- fuzz` fuzzes them.
 
 import { extensible } from '../../protocol/core/base/codec.ts'
-import { tryDecodeAddress } from '../../protocol/private/address.ts'
 import { FORWARD, PAYLOAD } from '../../protocol/private/crypto/boxes.ts'
 import { BODY } from '../../protocol/private/crypto/envelope.ts'
 import { RECORD } from '../../protocol/private/crypto/hop-record.ts'
-import { tryDecodeRouteFrame } from '../../protocol/private/frames.ts'
 import { type Decoders, ofCodec } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
-  'protocol/private/address.ts': { tryDecodeAddress },
   'protocol/private/crypto/boxes.ts': {
     payload: ofCodec(extensible(PAYLOAD)),
     forward: ofCodec(FORWARD),
   },
   'protocol/private/crypto/envelope.ts': { body: ofCodec(extensible(BODY)) },
   'protocol/private/crypto/hop-record.ts': { hopRecord: ofCodec(RECORD) },
-  'protocol/private/frames.ts': { tryDecodeRouteFrame },
 }

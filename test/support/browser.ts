@@ -1,14 +1,14 @@
 // Opens real Chromium pages with the SDK loaded. Each peer gets a separate browser context and
 // renderer process, as different users would.
 
-import { globSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
 import { bundlePageClient } from '../../scripts/client-bundle.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
-import { root, withForwardSlashes } from '../../scripts/paths.ts'
+import { root } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
 import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
+import { findFeatureFiles } from './feature-files.ts'
 import type * as Sdk from './page-sdk.ts'
 
 declare global {
@@ -292,7 +292,7 @@ async function publishedScripts(): Promise<ReadonlyMap<string, string>> {
  * additions.
  */
 export async function pageSdk(cheapNodeIds = false): Promise<string> {
-  const parts = globSync('test/*/page-sdk.ts', { cwd: root }).map(withForwardSlashes).sort()
+  const parts = findFeatureFiles('page-sdk.ts')
   const contents = parts.map((path) => `export * from ${JSON.stringify(`./${path}`)}`).join('\n')
   const files = await bundled({
     stdin: { contents, resolveDir: root },

@@ -1,5 +1,5 @@
-// Starts a client for a test. It fails over and has every feature, unless the test passes its own
-// `features`.
+// Starts a client for a test. It fails over and has the features of test/features.ts, unless the
+// test passes its own `features`.
 
 import {
   type ClientOptions,

@@ -1,5 +1,5 @@
-// The global `sdk` of test pages: the public API. A feature adds to it in
-// test/<feature>/page-sdk.ts.
+// The global `sdk` of test pages: the public API. A feature adds to it with a page-sdk.ts among its
+// own tests.
 
 export { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 export { getLinks } from '../../client/core/host/link-control.ts'

@@ -6,9 +6,9 @@ import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync }
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
+import { fileOf } from '../../../scripts/reference/api-pages.ts'
+import { ENTRY_POINTS, exportsOf, publicApi } from '../../../scripts/reference/public-api.ts'
 import { findUnstatedOutput, getStatedOutput, SAMPLES } from '../../support/samples.ts'
-import { ENTRY_POINTS, exportsOf, publicApi } from './public-api.ts'
-import { fileOf } from './reference-pages.ts'
 
 /** Declarations for the names that a documentation page introduces before its examples use them. */
 const KNOWN = `import type { PeerId, Room, RoomChannel, Waypost } from 'waypost'

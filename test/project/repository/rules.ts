@@ -374,15 +374,20 @@ const ENTRY_POINTS = [
 /** These helpers have to know the product's insides, so the rule does not follow their imports. */
 const CONTRACT_HARNESS = [
   // They build an edge from the sources, or a client with every feature.
-  ...['local-edge', 'cloud-edge', 'connect'].map((name) => `test/support/${name}.ts`),
+  'test/support/local-edge.ts',
+  'test/support/cloud-edge.ts',
+  'test/support/connect.ts',
   // They bundle the product, and imitate its platform.
-  ...['team', 'link-scene', 'schedules', 'http', 'network', 'workerd'].map(
-    (name) => `test/sim/clients/${name}.ts`,
-  ),
+  'test/sim/clients/team.ts',
+  'test/sim/clients/link-scene.ts',
+  'test/sim/clients/schedules.ts',
+  'test/sim/clients/http.ts',
+  'test/sim/clients/network.ts',
+  'test/sim/clients/workerd.ts',
 ]
 
-/** The file whose exports a simulated team offers as `team.sdk`. */
-const TEAM_SDK = 'test/sim/clients/entries/team-client.ts'
+/** The files whose exports a simulated team offers as `team.sdk`. */
+const TEAM_SDK = /^test\/.+\/team-client\.ts$/
 
 function isInternal(target: string | undefined): boolean {
   return target !== undefined && PRODUCT.includes(areaOf(target)) && !ENTRY_POINTS.includes(target)
@@ -408,8 +413,7 @@ function internalExportsOf(source: Source): string[] {
  */
 export const contract: Rule = (sources) => {
   const byPath = new Map(sources.map((source) => [source.path, source]))
-  const sdk = byPath.get(TEAM_SDK)
-  const internalNames = sdk === undefined ? [] : internalExportsOf(sdk)
+  const internalNames = sources.filter(({ path }) => TEAM_SDK.test(path)).flatMap(internalExportsOf)
   const found: Violation[] = []
 
   // The loop also visits the helpers that it adds.

@@ -1,10 +1,11 @@
 // Runs whole-client schedules with consecutive seeds. The seeds that fail are written to
 // failing-seeds.json, and `npm test` replays them. Commit that file together with the fix.
 
-import { globSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { root } from '../../../scripts/paths.ts'
+import { findFeatureFiles } from '../../support/feature-files.ts'
 import type { LongRun } from '../../support/long-run.ts'
 import { compileProduct } from './bundle.ts'
 import type { SimulatedFeature } from './feature.ts'
@@ -27,7 +28,7 @@ export const CORE_ENTRIES = [
 let loading: Promise<readonly [Product, readonly SimulatedFeature[]]> | undefined
 
 async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> {
-  const paths = globSync('test/*/client-simulation.ts', { cwd: root }).sort()
+  const paths = findFeatureFiles('client-simulation.ts')
   const features = await Promise.all(
     paths.map(
       async (path): Promise<SimulatedFeature> =>

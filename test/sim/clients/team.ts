@@ -12,6 +12,7 @@ import type * as Tokens from '../../../client/create-token.ts'
 import type { ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { ConnectOptions } from '../../support/connect.ts'
+import { findFeatureFiles } from '../../support/feature-files.ts'
 import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'
@@ -29,10 +30,15 @@ export const DAY = 24 * HOUR
 const WAIT_MS = 5 * MINUTE
 const IDENTITY_SECRET = 'the secret from which the simulated server derives identities'
 
-const ENTRIES = ['test/sim/clients/entries/team.edge.ts', 'test/sim/clients/entries/team-client.ts']
+const ENTRIES = ['test/sim/clients/entries/team.edge.ts', ...findFeatureFiles('team-client.ts')]
+
+declare global {
+  /** The exports of each feature's team-client.ts. */
+  interface TeamFeatures {}
+}
 
 /** The functions of the simulated product. Those that a test imports itself run in real time. */
-export type Sdk = typeof TeamClient
+export type Sdk = typeof TeamClient & TeamFeatures
 
 export interface TeamOptions {
   readonly seed?: number

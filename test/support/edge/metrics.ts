@@ -1,8 +1,8 @@
-// Reads the edge's metrics by name and labels, and captures its log output.
+// Reads the edge's metrics by name and labels.
 
 import { exports } from 'cloudflare:workers'
 import parsePrometheus from 'parse-prometheus-text-format'
-import { expect, vi } from 'vitest'
+import { expect } from 'vitest'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 
 interface Sample {
@@ -62,23 +62,4 @@ export class Metrics {
 
     return { buckets: valuesOf('bucket'), count: valuesOf('count')[0] ?? 0 }
   }
-}
-
-export async function logged(run: () => Promise<unknown>): Promise<readonly string[]> {
-  const lines: string[] = []
-  const spies = (['log', 'info', 'warn', 'error', 'debug'] as const).map((method) =>
-    vi.spyOn(console, method).mockImplementation((...args: readonly unknown[]) => {
-      lines.push(args.map(String).join(' '))
-    }),
-  )
-
-  try {
-    await run()
-  } finally {
-    for (const spy of spies) {
-      spy.mockRestore()
-    }
-  }
-
-  return lines
 }

@@ -1,5 +1,6 @@
-// The client's functions that a team's tests call through `team.sdk`. To make another function
-// available there, export it here. This file is bundled with the product, so import only its type.
+// The client's functions that a team's tests call through `team.sdk`. A feature adds its own with
+// a team-client.ts among its tests. These files are bundled with the product, so import only their
+// types.
 
 export * as Y from 'yjs'
 export { downloadWhenAvailable } from '../../../../client/attachments/index.ts'
@@ -29,10 +30,8 @@ export {
 } from '../../../../client/documents/index.ts'
 export { syncClosedDocuments } from '../../../../client/documents/list/background-sync.ts'
 export { getOpenDocuments } from '../../../../client/documents/open-documents.ts'
-export { joinGame } from '../../../../client/games/index.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
-export { openMailHistory } from '../../../../client/mail-history/index.ts'
 export { openTopic } from '../../../../client/topics/index.ts'
 export { runReplacement } from '../../../../client/users/api.ts'
 export { getUsers } from '../../../../client/users/index.ts'
@@ -49,5 +48,4 @@ export {
   signOutEverywhere,
   verifyUser,
 } from '../../../../client/users.ts'
-export { openRollCall } from '../../../core/features/roll-call/index.ts'
 export { connect, createTestClient } from '../../../support/connect.ts'

@@ -1,6 +1,7 @@
 // Measures what a month of the team's work costs.
 
-import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8'
+import { json } from 'node:stream/consumers'
+import { getHeapSnapshot, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { flushPromises } from '../../simulator.ts'
 import { HOUR, type Team } from '../team.ts'
@@ -93,6 +94,20 @@ export async function measureMemory(team: Team, workplaces: readonly Workplace[]
   return before - (await liveBytes())
 }
 
+/** The parts of V8's format that we read. `nodes` has one number for each field of each object. */
+interface HeapSnapshot {
+  readonly snapshot: { readonly meta: { node_fields: string[]; node_types: [string[]] } }
+  readonly nodes: readonly number[]
+}
+
+/** Compiled code, its type feedback and hidden classes come and go as the compiler sees fit. */
+const ENGINE_TYPES = ['code', 'object shape']
+
+/**
+ * Adds up the objects and buffers in a heap snapshot. The heap's own statistics will not do. They
+ * include megabytes of V8's caches, which survive an ordinary collection and are dropped at moments
+ * that depend on real time. A snapshot drops them first, and says what each remaining object is.
+ */
 async function liveBytes(): Promise<number> {
   // Finalizers run between collections, and release further objects.
   for (let round = 0; round < 8; round++) {
@@ -100,8 +115,18 @@ async function liveBytes(): Promise<number> {
     collectGarbage()
   }
 
-  const dataSpaces = getHeapSpaceStatistics().filter(
-    (space) => !/code|trusted/.test(space.space_name),
-  )
-  return sum(dataSpaces.map((space) => space.space_used_size)) + process.memoryUsage().arrayBuffers
+  const { snapshot, nodes } = (await json(getHeapSnapshot())) as HeapSnapshot
+  const { node_fields: fields, node_types: types } = snapshot.meta
+  const typeAt = fields.indexOf('type')
+  const sizeAt = fields.indexOf('self_size')
+  const engineTypes = ENGINE_TYPES.map((name) => types[0].indexOf(name))
+
+  let bytes = 0
+  for (let at = 0; at < nodes.length; at += fields.length) {
+    if (!engineTypes.includes(nodes[at + typeAt]!)) {
+      bytes += nodes[at + sizeAt]!
+    }
+  }
+
+  return bytes
 }
