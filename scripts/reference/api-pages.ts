@@ -3,8 +3,8 @@
 // other pages link there.
 //
 // A page's introduction is written by hand, in the page itself, and is kept. It may name the
-// exports that a reader needs first, as in `<!-- Show first: openTopic Topic -->`. The others follow
-// in alphabetical order, beginning with the functions.
+// exports that a reader needs first, as in `<!-- Show first: openTopic Topic -->`. The others
+// follow in alphabetical order, beginning with the functions.
 
 import { exists, read } from '../../test/project/repository/repository-files.ts'
 import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'

@@ -29,7 +29,9 @@ function contentsWithNewPages(): string {
     .filter((entryPoint) => !contents.includes(linkTo(entryPoint)))
     .map((entryPoint) => {
       const title = entryPoint.replace('waypost/experimental', 'experimental')
-      const [summary] = introductionOf(entryPoint).replaceAll('\n', ' ').split(/(?<=\.) /)
+      const [summary] = introductionOf(entryPoint)
+        .replaceAll('\n', ' ')
+        .split(/(?<=\.) /)
       return `- [\`${title}\`]${linkTo(entryPoint)}: ${summary}\n`
     })
 

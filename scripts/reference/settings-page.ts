@@ -68,9 +68,7 @@ const SECRETS = Object.keys(SETTINGS).filter((name) => SETTINGS[name]?.isSecret)
 const PLACED = [...Object.values(OPERATOR_SETTINGS).flat(), ...DESIGN_SETTINGS, ...SECRETS]
 
 /** A new feature's settings appear among these without being listed. */
-const FEATURE_SETTINGS = Object.keys(SETTINGS)
-  .filter((name) => !PLACED.includes(name))
-  .sort()
+const FEATURE_SETTINGS = Object.keys(SETTINGS).filter((name) => !PLACED.includes(name))
 
 function describeSetting(name: string): { text: string; values: string } {
   const { description, default: value, min, max } = SETTINGS[name]!
