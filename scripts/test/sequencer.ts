@@ -1,14 +1,15 @@
-// Vitest starts the projects of a phase in alphabetical order. A fault test runs for minutes, so if
-// it started that late, the other workers would wait for it at the end.
+// Vitest starts the projects of a phase in alphabetical order, and in a fresh clone their smallest
+// files last. A fault test runs for minutes, and the contract's random schedules are a small file
+// that takes half of one. If they started that late, the other workers would wait for them.
 
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
-export class FaultsFirstSequencer extends BaseSequencer {
+const isLong = ({ project, moduleId }: TestSpecification) =>
+  project.name === 'faults' || moduleId.endsWith('/contract/schedules.sim.test.ts')
+
+export class LongFirstSequencer extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const sorted = await super.sort(files)
-    const faults = sorted.filter(({ project }) => project.name === 'faults')
-    const others = sorted.filter((file) => !faults.includes(file))
-
-    return [...faults, ...others]
+    return [...sorted.filter(isLong), ...sorted.filter((file) => !isLong(file))]
   }
 }
