@@ -8,7 +8,6 @@ import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
-import { costOfRequests } from '../../protocol/dht/cost.ts'
 import { rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { DHT_CLOSEST_MAX, DHT_TTL_SECONDS_MAX } from '../../protocol/dht/limits.ts'
 import { RegionQuery, type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
@@ -26,7 +25,6 @@ import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { getRequestRegion } from '../core/routing/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
-import { queryClosest } from './closest-cache.ts'
 
 interface ShardStub {
   /** Resolves to one answer per request, in the same order. */

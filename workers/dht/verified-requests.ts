@@ -8,7 +8,6 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { verifyProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
-import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { type CacheableRecord, RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
 import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
 import { createAddressTag } from '../../protocol/dht/shard/quota.ts'
@@ -27,7 +26,6 @@ import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { getRequestRegion } from '../core/routing/region.ts'
 import { queryShard } from './shard-client.ts'
-import { readCachedValue } from './value-cache.ts'
 
 /**
  * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's

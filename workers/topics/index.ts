@@ -22,7 +22,6 @@ import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
 import { getRequestRegion } from '../core/routing/region.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
-import { topicListRoute } from './list.ts'
 import * as s from '../core/schema.ts'
 
 interface Bindings extends Env {

@@ -28,7 +28,6 @@ import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/platform.ts'
 import { readEdgeError, type RequestTarget } from './edge-client.ts'
-import type { TunnelSocket } from './tunnel.ts'
 
 interface WebSocketWatch {
   /** Resolves to true if a WebSocket gets through. It never rejects. */

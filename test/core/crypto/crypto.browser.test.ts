@@ -37,7 +37,7 @@ beforeAll(async () => {
   const script = await pageScript(
     'cryptography',
     `export { differential } from './test/core/crypto/differential.ts'
-export { Findings } from './findings.ts'
+export { Findings } from './test/core/crypto/findings.ts'
 export { compareMeetings } from './meetings.ts'
 export { everySuite } from './test/core/crypto/suites.ts'`,
   )
