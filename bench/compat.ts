@@ -3,10 +3,10 @@
 // All servers are put under load at the same time.
 
 import { installFolder } from '../scripts/install-folder.ts'
-import * as parties from '../test/compat/parties/library.ts'
-import * as peerjs from '../test/compat/peerjs/library.ts'
-import * as tracker from '../test/compat/tracker/library.ts'
-import * as yWebrtc from '../test/compat/y-webrtc/library.ts'
+import * as parties from '../test/features/compat/parties/library.ts'
+import * as peerjs from '../test/features/compat/peerjs/library.ts'
+import * as tracker from '../test/features/compat/tracker/library.ts'
+import * as yWebrtc from '../test/features/compat/y-webrtc/library.ts'
 import { type CompatWire, startOriginal } from '../test/support/compat/wire.ts'
 import { type EdgeOptions, LocalEdge } from '../test/support/local-edge.ts'
 import { type Benchmark, row, sleep } from './benchmark.ts'

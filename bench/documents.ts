@@ -4,7 +4,7 @@
 import type { Page } from 'playwright-core'
 import * as Y from 'yjs'
 import { installFolder } from '../scripts/install-folder.ts'
-import { loadTrace, type } from '../test/documents/measurements/editing-trace.ts'
+import { loadTrace, type } from '../test/features/documents/measurements/editing-trace.ts'
 import { seeded } from '../test/support/seeded-random.ts'
 import {
   type Benchmark,

@@ -3,7 +3,7 @@
 // room gets the same frames.
 
 import { randomBytes } from 'node:crypto'
-import { READ_REPORT_BYTES } from '../protocol/core/room/server/limits.ts'
+import { READ_REPORT_BYTES } from '../protocol/rooms/server/limits.ts'
 import { splitFrames } from '../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../protocol/core/wire/frames.ts'

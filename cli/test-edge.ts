@@ -1,13 +1,13 @@
 // `waypost/test`: a complete edge for an application's tests, with an adjustable clock and a
 // simulation of Cloudflare's billing meters.
 
-import type { Controls } from '../protocol/testing/controls.ts'
+import type { Controls } from '../protocol/core/testing/controls.ts'
 import { newSecret } from './dev-vars.ts'
 import type { LaunchOptions } from './local-edge/edge-build.ts'
 import { startMiniflareEdge } from './local-edge/miniflare-edge.ts'
 
-export type { CloudOptions, RequestRecord } from '../protocol/testing/controls.ts'
-export type { Meters, Usage } from '../protocol/testing/ledger.ts'
+export type { CloudOptions, RequestRecord } from '../protocol/core/testing/controls.ts'
+export type { Meters, Usage } from '../protocol/core/testing/ledger.ts'
 export type { LaunchOptions as EdgeOptions }
 
 /** A running edge for tests, as returned by `startEdge()`. */

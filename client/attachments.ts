@@ -1,6 +1,6 @@
 // The entry point of `waypost/attachments`. The first call loads the code.
 
-import type { Attachment, Attachments } from './attachments/index.ts'
+import type { Attachment, Attachments } from './features/attachments/index.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export type {
@@ -10,9 +10,9 @@ export type {
   Attachments,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
-} from './attachments/index.ts'
+} from './features/attachments/index.ts'
 
-const loadAttachments = () => loadCode(() => import('./attachments/index.ts'))
+const loadAttachments = () => loadCode(() => import('./features/attachments/index.ts'))
 
 /**
  * Encrypted files that wait at the edge, so that their sender need not stay online.

@@ -11,5 +11,5 @@ export type {
   PeerFinder,
   PeerSource,
   Transport,
-} from './node/index.ts'
-export { createClient, findPeers, nodeStatus } from './node/index.ts'
+} from './features/node/index.ts'
+export { createClient, findPeers, nodeStatus } from './features/node/index.ts'

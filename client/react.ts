@@ -2,15 +2,15 @@
 // a page downloads only what it needs. The directive lets a server component render the provider.
 //
 // `useDevices` is defined here rather than in react/, because only the files that assemble the
-// client may import users/api.ts.
+// client may import features/users/api.ts.
 
 'use client'
 
 import { useEffect } from 'react'
 import { sleep } from '../protocol/core/base/promises.ts'
 import { loadCode } from './core/base/lazy-code.ts'
-import { type FollowList, type ListStatus, useList, useStatus } from './react/index.ts'
-import type { Device } from './users/api.ts'
+import { type FollowList, type ListStatus, useList, useStatus } from './features/react/index.ts'
+import type { Device } from './features/users/api.ts'
 
 export {
   type AttachmentStatus,
@@ -38,7 +38,7 @@ export {
   useWaypost,
   WaypostProvider,
   type WaypostProviderProps,
-} from './react/index.ts'
+} from './features/react/index.ts'
 
 /**
  * The edge does not announce changes to a user's devices, so a visible page reloads the list at
@@ -48,7 +48,7 @@ const DEVICES_REFRESH_MS = 15_000
 
 /** Shows the list again and again, until the signal aborts the sleep. */
 const followDevices: FollowList<Device> = async (waypost, show, signal) => {
-  const { listDevices } = await loadCode(() => import('./users/api.ts'))
+  const { listDevices } = await loadCode(() => import('./features/users/api.ts'))
   for (;;) {
     show(await listDevices(waypost))
     // Wait for one interval, and for further ones while the page is hidden.

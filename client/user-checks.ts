@@ -7,9 +7,9 @@ import { orAborted } from '../protocol/core/base/promises.ts'
 import type { WaypostClient } from './core/client.ts'
 import type { Edges } from './core/edge/edges.ts'
 import type { Storage } from './core/identity/storage.ts'
-import { applyBlocked, BLOCKED_PREFIX } from './core/room/blocked-peers.ts'
+import { applyBlocked, BLOCKED_PREFIX } from './rooms/blocked-peers.ts'
 
-export { getUsers as open } from './users/index.ts'
+export { getUsers as open } from './features/users/index.ts'
 
 /** Resolves when the client is ready. Closes the client if that fails. */
 export async function finishStartup(client: WaypostClient, signal: AbortSignal): Promise<void> {

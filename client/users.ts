@@ -3,8 +3,8 @@
 
 import type { Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
-import { type ReplaceOptions, type ReplaceResult, runReplacement } from './users/api.ts'
-import type { DocumentMover } from './users/index.ts'
+import { type ReplaceOptions, type ReplaceResult, runReplacement } from './features/users/api.ts'
+import type { DocumentMover } from './features/users/index.ts'
 
 export {
   acceptKey,
@@ -23,7 +23,7 @@ export {
   signOutEverywhere,
   type User,
   verifyUser,
-} from './users/api.ts'
+} from './features/users/api.ts'
 
 /**
  * Replaces the user's identity with a new one, moves the user's documents to it, and makes the old

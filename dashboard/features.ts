@@ -1,4 +1,4 @@
 // The panels that features add to the Network page.
 
-export { PrivatePanel } from './private/panel.tsx'
+export { PrivatePanel } from './experimental/private/panel.tsx'
 export { TopicsPanel } from './topics/panel.tsx'

@@ -21,7 +21,7 @@ import { sourceConfig, workerBundle } from './source-edge.ts'
 const CLASSES = 'workers/index.ts'
 const WORKER_FEATURES = 'workers/features.ts'
 const OBJECT_FEATURES = 'durable-objects/features.ts'
-const BACKEND_CLIENT = 'client/server/member/backend-client.ts'
+const BACKEND_CLIENT = 'client/features/server/member/backend-client.ts'
 const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
 const { compatibility_date, compatibility_flags } = sourceConfig()
@@ -131,7 +131,7 @@ export async function buildEdge(): Promise<void> {
   }
 
   add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
-  add('test-platform.mjs', await singleFile('workers/testing/platform.ts', 'esm'))
+  add('test-platform.mjs', await singleFile('workers/core/testing/platform.ts', 'esm'))
 
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
   const platform = { compatibility_date, compatibility_flags, observability }

@@ -14,7 +14,7 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   {
     folder: 'bench/competitors',
     tsconfigs: ['bench/competitors/tsconfig.json'],
-    tests: ['test/compat/peerjs/peerjs.faults.test.ts'],
+    tests: ['test/features/compat/peerjs/peerjs.faults.test.ts'],
   },
   {
     folder: 'examples',
@@ -39,10 +39,10 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
     ],
   },
   {
-    folder: 'test/documents/editors',
-    tsconfigs: ['test/documents/editors/tsconfig.json'],
+    folder: 'test/features/documents/editors',
+    tsconfigs: ['test/features/documents/editors/tsconfig.json'],
     tests: [
-      'test/documents/editors/editors.browser.test.ts',
+      'test/features/documents/editors/editors.browser.test.ts',
       'test/project/docs/docs-code.test.ts',
     ],
   },

@@ -1,7 +1,7 @@
 // A shared text with Waypost. The page has a persistent identity, so it also stores the document on
 // the device.
 
-import { openDocument } from '../../client/documents/index.ts'
+import { openDocument } from '../../client/features/documents/index.ts'
 import { createClient } from '../../client/index.ts'
 import { run } from './editor.ts'
 

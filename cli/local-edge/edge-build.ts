@@ -1,10 +1,10 @@
 // A build is an edge that has been bundled to run on this machine, for tests and for `waypost dev
-// --cloud`. It runs inside the platform (workers/testing/platform.ts), which simulates Cloudflare's
+// --cloud`. It runs inside the platform (workers/core/testing/platform.ts), which simulates Cloudflare's
 // isolates, latency and quotas. `mainModule` joins the two into one Worker.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CloudOptions, PlatformOptions, Vars } from '../../protocol/testing/controls.ts'
+import type { CloudOptions, PlatformOptions, Vars } from '../../protocol/core/testing/controls.ts'
 import {
   BUILT_ASSETS,
   BUILT_EDGE,
@@ -68,7 +68,7 @@ export interface EdgeBuild {
   >
   /** The Worker with its object classes, bundled as CommonJS. */
   readonly edgeSource: string
-  /** workers/testing/platform.ts, bundled as an ES module. */
+  /** workers/core/testing/platform.ts, bundled as an ES module. */
   readonly platformSource: string
   /** The static assets with the dashboard, if the build has one. */
   readonly assetsFolder?: string

@@ -12,7 +12,7 @@ import {
   type ServerResponse,
 } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
-import { SOCKET_HEADER } from '../../protocol/testing/controls.ts'
+import { SOCKET_HEADER } from '../../protocol/core/testing/controls.ts'
 import { createShortTextReader } from '../websocket-frames.ts'
 
 /** The default for `request.cf`. */

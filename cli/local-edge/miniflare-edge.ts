@@ -1,4 +1,4 @@
-// Starts an edge in Miniflare, inside the simulated platform of workers/testing/platform.ts, and
+// Starts an edge in Miniflare, inside the simulated platform of workers/core/testing/platform.ts, and
 // behind the gateway that assigns IP addresses to clients. `waypost/test` and `waypost dev --cloud`
 // use it.
 
@@ -8,7 +8,7 @@ import {
   type Controls,
   type Housekeeping,
   TICK_MS,
-} from '../../protocol/testing/controls.ts'
+} from '../../protocol/core/testing/controls.ts'
 import { type LaunchOptions, mainModule, packagedBuild } from './edge-build.ts'
 import { Gateway } from './gateway.ts'
 import { type HostOptions, type MiniflareSetup, startMiniflare } from './miniflare.ts'

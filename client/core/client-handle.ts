@@ -32,8 +32,8 @@ import { Channels } from './channels/channels.ts'
 import { type ApplicationSide, buildStatus, type WaypostClient } from './client.ts'
 import { ClientSender } from './client-sender.ts'
 import type { FirstRequest } from './login/login-request.ts'
-import { setBlockedAndSave } from './room/blocked-peers.ts'
-import { type OpenRoom, openRoom } from './room/open-room.ts'
+import { setBlockedAndSave } from '../rooms/blocked-peers.ts'
+import { type OpenRoom, openRoom } from '../rooms/open-room.ts'
 
 /** Switches a feature on. If it returns a promise at the client's start, `ready` waits for that. */
 type OpenFeature = (waypost: ReadyWaypost) => unknown

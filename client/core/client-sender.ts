@@ -25,8 +25,8 @@ import {
   ROUTER_OPTIONS,
 } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { SenderServices } from './room/client-services.ts'
-import type { RoomRegistry } from './room/room-registry.ts'
+import type { SenderServices } from '../rooms/client-services.ts'
+import type { RoomRegistry } from '../rooms/room-registry.ts'
 import type { PeerStream } from './streams/stream.ts'
 
 const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${FEATURE_HINTS.mail}`

@@ -6,7 +6,7 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import type { KnownMember, Roster } from '../../protocol/core/room/client/roster.ts'
+import type { KnownMember, Roster } from '../../protocol/rooms/client/roster.ts'
 import type { Contact, MailOptions, MailReceipt, Receipt, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
@@ -246,7 +246,7 @@ export interface LinkedMessage {
 // ---- tracing ------------------------------------------------------------------------------------
 //
 // The core and the features record spans for the edge's trace collector through this interface,
-// which ../monitoring/ implements. A span is the part of one message or task that happens on this
+// which ../features/monitoring/ implements. A span is the part of one message or task that happens on this
 // client.
 
 export interface Tracer {

@@ -6,7 +6,7 @@
 
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
-import { ROOM_MESSAGE } from '../../protocol/core/room/delivery/frames.ts'
+import { ROOM_MESSAGE } from '../../protocol/rooms/delivery/frames.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_EXTRA_SIGNAL,
@@ -29,8 +29,8 @@ import {
 import type { ClientFeatures } from './extensions.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { ClientServices } from './room/client-services.ts'
-import type { RoomRegistry } from './room/room-registry.ts'
+import type { ClientServices } from '../rooms/client-services.ts'
+import type { RoomRegistry } from '../rooms/room-registry.ts'
 
 /** The parts of a client (client.ts) to which a message can go. */
 interface Receivers extends ClientServices {

@@ -34,7 +34,7 @@ export { ClientHandle, delayClientUntil, getClientHandle } from './client-handle
 export { mergePresence } from './base/presence.ts'
 export { delayClose, getOpenHandle, reportedErrors, SharedResource } from './base/handles.ts'
 export { keepTrying } from './base/keep-trying.ts'
-export { getOpenRoom } from './room/open-room.ts'
+export { getOpenRoom } from '../rooms/open-room.ts'
 export { withDownloadTimeout } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.

@@ -15,7 +15,7 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
-import { getUsers } from '../users/index.ts'
+import { getUsers } from '../features/users/index.ts'
 import {
   forgetSubscription,
   rememberSubscription,

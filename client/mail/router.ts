@@ -28,7 +28,7 @@ import {
   type RoutedMessage,
   type RouterPort,
 } from '../core/internals.ts'
-import { getUsers } from '../users/index.ts'
+import { getUsers } from '../features/users/index.ts'
 import type { Mail } from './mail.ts'
 
 /** Mail gets at least this long to start, so that a message with a short timeout is still sent. */

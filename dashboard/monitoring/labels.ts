@@ -1,6 +1,6 @@
 // The words with which the Network page describes peers, rooms and links.
 
-import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
+import { GROUP_PREFIX } from '../../protocol/rooms/origin.ts'
 import { count, REGION_ORDER, regionName, shortId } from '../format.ts'
 import { sanitize } from '../untrusted-text.ts'
 import type { TopologyLink, TopologyPeer } from './responses.ts'

@@ -3,7 +3,7 @@
 
 import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import type { QueueDepth } from '../../protocol/monitoring/condition.ts'
+import type { QueueDepth } from '../../protocol/features/monitoring/condition.ts'
 import { BanControls } from '../admin/blacklist/ban-controls.tsx'
 import { adminToken } from '../edge/request.ts'
 import { useResource } from '../edge/resource.ts'

@@ -1,15 +1,15 @@
 // The response types of the /network/ routes. The edge serves this dashboard itself, so the two are
 // always on the same version.
 
-import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
-import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
+import type { NetworkHealth as Health } from '../../protocol/features/monitoring/health.ts'
+import type { Topology as Graph } from '../../protocol/features/monitoring/topology.ts'
 import type { Ban } from '../admin/blacklist/ban-controls.tsx'
 import type { KnownPeer } from './known-peers.ts'
 
-export type { HistoryPoint } from '../../protocol/monitoring/health.ts'
-export type { HealthStatus } from '../../protocol/monitoring/health.ts'
-export type { QueueStats } from '../../protocol/monitoring/health.ts'
-export type { DeploymentView } from '../../protocol/monitoring/view.ts'
+export type { HistoryPoint } from '../../protocol/features/monitoring/health.ts'
+export type { HealthStatus } from '../../protocol/features/monitoring/health.ts'
+export type { QueueStats } from '../../protocol/features/monitoring/health.ts'
+export type { DeploymentView } from '../../protocol/features/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }
 

@@ -1,6 +1,6 @@
 // Lists the largest topics of a network.
 
-import type { TopicSummary } from '../../protocol/topics/summary.ts'
+import type { TopicSummary } from '../../protocol/features/topics/summary.ts'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import { count, duration, rounded } from '../format.ts'
 import { type Column, Note, Panel, Table } from '../ui/panel.tsx'

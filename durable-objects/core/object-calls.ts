@@ -22,7 +22,7 @@ export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> 
 /**
  * Keeps one stub for each object, because calls stay in order only on the same stub. That also
  * stops objects that call each other from nesting ever deeper, which fails at Cloudflare
- * (workers/testing/object-calls.ts). A stub is replaced after a failure.
+ * (workers/core/testing/object-calls.ts). A stub is replaced after a failure.
  */
 export class OrderedCalls<Key, Stub> {
   readonly #stubs = new Map<Key, Stub>()

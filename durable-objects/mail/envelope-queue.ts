@@ -12,7 +12,7 @@ import {
   TOKEN_COST,
   TOKENS_BURST,
   TOKENS_PER_SECOND,
-} from '../../protocol/core/room/server/limits.ts'
+} from '../../protocol/rooms/server/limits.ts'
 import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'

@@ -13,7 +13,7 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { fromStoredPayer, isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { KEEP_ALIVE_MS } from '../../protocol/core/room/server/limits.ts'
+import { KEEP_ALIVE_MS } from '../../protocol/rooms/server/limits.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import {
   envelopeCost,

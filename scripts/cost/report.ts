@@ -1,6 +1,6 @@
 // Turns measurements into the tables of docs/cost.md.
 
-import { FREE_PLAN, type Meters } from '../../protocol/testing/ledger.ts'
+import { FREE_PLAN, type Meters } from '../../protocol/core/testing/ledger.ts'
 import type { Measurement, Scenario } from './scenarios.ts'
 
 export type Result = Pick<Scenario, 'title' | 'unit'> & Measurement

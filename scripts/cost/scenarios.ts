@@ -4,7 +4,7 @@
 
 import { chromium } from 'playwright-core'
 import type { Meters } from '../../cli/test-edge.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { openDocument } from '../../client/features/documents/index.ts'
 import { findBrowser } from '../find-browser.mjs'
 import type { Setup, Simulation } from './simulation.ts'
 

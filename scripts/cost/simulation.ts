@@ -14,7 +14,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Meters, startEdge, type TestEdge } from '../../cli/test-edge.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createClient } from '../../client/node.ts'
-import { createToken } from '../../client/server/index.ts'
+import { createToken } from '../../client/features/server/index.ts'
 import { installClock, jump } from '../../test/support/jumping-clock.ts'
 import { connect as connectByRelay } from '../../test/support/relay-client.ts'
 

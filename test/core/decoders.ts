@@ -30,9 +30,9 @@ import {
   ROOM_CREDENTIALS,
   ROOM_MESSAGE,
   readFrame,
-} from '../../protocol/core/room/delivery/frames.ts'
-import { readOrigin } from '../../protocol/core/room/origin.ts'
-import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
+} from '../../protocol/rooms/delivery/frames.ts'
+import { readOrigin } from '../../protocol/rooms/origin.ts'
+import { offeredJoin, offeredPass } from '../../protocol/rooms/upgrade-headers.ts'
 import { decodeStreams } from '../../protocol/core/streams/frames.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
@@ -79,15 +79,15 @@ export const decoders: Decoders = {
     card: ofCodec(CARD),
     packet: ofCodec(PACKET),
   },
-  'protocol/core/room/delivery/frames.ts': {
+  'protocol/rooms/delivery/frames.ts': {
     readFrame: (bytes) => readFrame(ORIGIN, bytes)?.header,
     roomCredentials: ofCodec(ROOM_CREDENTIALS),
     broadcastBody: ofCodec(BROADCAST_BODY),
     roomMessage: ofCodec(ROOM_MESSAGE),
     position: ofCodec(POSITION),
   },
-  'protocol/core/room/origin.ts': { readOrigin },
-  'protocol/core/room/upgrade-headers.ts': {
+  'protocol/rooms/origin.ts': { readOrigin },
+  'protocol/rooms/upgrade-headers.ts': {
     offeredJoin: ofText(offeredJoin),
     offeredPass: ofText(offeredPass),
   },

@@ -12,7 +12,7 @@ import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { playOutages } from './failover/outages.ts'
 import { floodAsAProgram } from './flood/program.ts'
-import { measureRealRoom } from './room/real-room.ts'
+import { measureRealRoom } from '../rooms/real-room.ts'
 import { playStreamSchedules } from './streams/schedule.ts'
 import { meetVisitors } from './webrtc/visitors.ts'
 

@@ -4,7 +4,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { createToken } from '../../client/server/index.ts'
+import { createToken } from '../../client/features/server/index.ts'
 import { TestBrowser } from '../support/browser.ts'
 import type { LocalEdge } from '../support/local-edge.ts'
 import { needs, REQUIREMENTS } from '../support/requirements.ts'

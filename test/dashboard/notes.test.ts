@@ -2,7 +2,7 @@
 
 import { expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
-import type { RoomDocument } from '../../client/documents/index.ts'
+import type { RoomDocument } from '../../client/features/documents/index.ts'
 import { type AuthorPresence, Notes } from '../../dashboard/playground/device/notes.ts'
 
 it("an author's own line begins with their whole name", () => {

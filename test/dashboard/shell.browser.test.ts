@@ -2,7 +2,7 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { ReadyWaypost } from '../../client/index.ts'
-import { createToken } from '../../client/server/index.ts'
+import { createToken } from '../../client/features/server/index.ts'
 import { Narrator } from '../../scripts/demo/narrator.ts'
 import { startTourServer } from '../../scripts/demo/tour-server.ts'
 import { read } from '../project/repository/repository-files.ts'

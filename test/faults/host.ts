@@ -2,7 +2,7 @@
 // commands.
 
 import type { ReadyWaypost } from '../../client/index.ts'
-import { createIdentitySecret, createToken } from '../../client/server/index.ts'
+import { createIdentitySecret, createToken } from '../../client/features/server/index.ts'
 import type { ConnectOptions } from '../support/connect.ts'
 import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'

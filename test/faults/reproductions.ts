@@ -15,7 +15,7 @@ import {
   type RoomChannel,
   WaypostError,
 } from '../../client/index.ts'
-import { openTopic, type Topic } from '../../client/topics/index.ts'
+import { openTopic, type Topic } from '../../client/features/topics/index.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { connect as connectInNode } from '../support/node-client.ts'

@@ -34,19 +34,19 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   'room-keys': {
     mutate: [
-      'protocol/core/room/delivery/frames.ts sealFrame readFrame describe',
-      'protocol/core/room/delivery/keys.ts remove #accept #mayRead #isPresenceKey deriveKey',
+      'protocol/rooms/delivery/frames.ts sealFrame readFrame describe',
+      'protocol/rooms/delivery/keys.ts remove #accept #mayRead #isPresenceKey deriveKey',
     ],
-    tests: ['test/core/room/delivery/{golden,key-attacks}.test.ts'],
+    tests: ['test/rooms/delivery/{golden,key-attacks}.test.ts'],
   },
   access: {
     mutate: [
       ...within('protocol/core/access', 'access.ts', 'lease.ts'),
       'workers/core/access/authorization.ts',
-      'workers/core/routing/route-access.ts',
+      'workers/routing/route-access.ts',
       'workers/core/sockets.ts leaseRoute',
       'workers/core/access/admin-token.ts refuseUnlessAdmin isAdminToken isViewOpen',
-      'workers/core/bootstrap/authentication.ts authenticateRequest authenticate',
+      'workers/bootstrap/authentication.ts authenticateRequest authenticate',
       'client/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
@@ -64,7 +64,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   documents: {
     mutate: within(
-      'protocol/documents',
+      'protocol/features/documents',
       'acl.ts',
       'acl-rules.ts',
       'acl-slot.ts',
@@ -73,7 +73,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'crypto/password.ts',
       'crypto/signatures.ts',
     ),
-    tests: ['test/documents/format/*.test.ts', 'test/documents/golden.test.ts'],
+    tests: ['test/features/documents/format/*.test.ts', 'test/features/documents/golden.test.ts'],
   },
   hpke: {
     mutate: within('protocol/core/crypto', 'hpke.ts', 'equal-macs.ts'),
@@ -103,12 +103,12 @@ export const AREAS: Readonly<Record<string, Area>> = {
         'password-proofs.ts',
         'passphrase-key.ts',
       ),
-      'protocol/topics/crypto/password.ts',
+      'protocol/features/topics/crypto/password.ts',
     ],
     tests: [
       'test/core/crypto/passwords.test.ts',
-      'test/core/room/golden-password.test.ts',
-      'test/topics/machines/password.test.ts',
+      'test/rooms/golden-password.test.ts',
+      'test/features/topics/machines/password.test.ts',
     ],
   },
 }

@@ -4,20 +4,20 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { RoomConfig } from '../../protocol/core/room/server/config.ts'
+import type { RoomConfig } from '../../protocol/rooms/server/config.ts'
 import type {
   MemberDirectory,
   RoomEffect,
   RoomInput,
-} from '../../protocol/core/room/server/host-interface.ts'
-import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
-import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
+} from '../../protocol/rooms/server/host-interface.ts'
+import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/rooms/server/limits.ts'
+import { RoomMachine } from '../../protocol/rooms/server/machine.ts'
 import {
   addressSlot,
   type Member,
   packMember,
   unpackMember,
-} from '../../protocol/core/room/server/member.ts'
+} from '../../protocol/rooms/server/member.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,

@@ -1,9 +1,9 @@
 // Reconstructs a member's view of a room purely from the frames that it received. It throws if the
 // room gives one address to two members, reports a change that cannot happen, or lets its time run
-// backwards (invariants 2 and 3 of protocol/core/room/server/machine.ts). It uses no platform API,
+// backwards (invariants 2 and 3 of protocol/rooms/server/machine.ts). It uses no platform API,
 // so tests in Node and in workerd can share it.
 
-import { isOwnEntry } from '../../protocol/core/room/origin.ts'
+import { isOwnEntry } from '../../protocol/rooms/origin.ts'
 import type { Frame, RosterMember } from '../../protocol/core/wire/frames.ts'
 import { toHex } from '../core/wire/notation.ts'
 

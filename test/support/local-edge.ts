@@ -13,7 +13,7 @@ import { type EdgeBuild, mainModule } from '../../cli/local-edge/edge-build.ts'
 import type { Modules, WorkerConfig } from '../../cli/local-edge/miniflare.ts'
 import { callPlatform } from '../../cli/local-edge/miniflare-edge.ts'
 import type { Workerd } from '../../cli/serve/workerd.ts'
-import { type CloudOptions, TICK_MS } from '../../protocol/testing/controls.ts'
+import { type CloudOptions, TICK_MS } from '../../protocol/core/testing/controls.ts'
 import { root } from '../../scripts/paths.ts'
 import { sourceConfig, workerBundle } from '../../scripts/source-edge.ts'
 import { bundled } from './bundles.ts'
@@ -253,7 +253,7 @@ export async function buildFromSource(
   const edgeEntry = `export * from './${classes}'\nexport { default } from './${entry}'`
   const [edge, platform] = await Promise.all([
     bundle(edgeEntry + ALLOW_LIMIT_OVERRIDES, 'cjs'),
-    bundle(`export * from './workers/testing/platform.ts'`, 'esm'),
+    bundle(`export * from './workers/core/testing/platform.ts'`, 'esm'),
   ])
 
   return { config, edgeSource: edge, platformSource: platform }

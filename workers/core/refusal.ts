@@ -193,7 +193,7 @@ export const getRefusedSocket = (response: Response) => refusedUpgrades.get(resp
 
 // ---- errors that refuse a request ---------------------------------------------------------------
 
-// Any code in the Worker may throw these, and routing/responses.ts turns them into responses.
+// Any code in the Worker may throw these, and ../routing/responses.ts turns them into responses.
 
 /** Thrown when the edge cannot work until its operator changes the configuration. */
 export class Misconfigured extends Error {

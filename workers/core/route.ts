@@ -53,7 +53,7 @@ export interface RouteDeclaration<Context> {
   handler(c: Context): Response | Promise<Response>
 }
 
-/** Who may call a route. routing/route-access.ts enforces these rules. */
+/** Who may call a route. ../routing/route-access.ts enforces these rules. */
 export type AccessRuleFor<Context> =
   /** Everyone, even on a closed edge. */
   | 'public'

@@ -1,6 +1,6 @@
 // Schemas for request parameters and bodies. Each is a plain JSON Schema, as OpenAPI 3.1 expects,
 // that also carries its TypeScript type. Building them adds nothing measurable to the Worker's
-// startup. routing/validation.ts checks requests against them, and tests check responses.
+// startup. ../routing/validation.ts checks requests against them, and tests check responses.
 
 import { NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'

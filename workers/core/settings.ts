@@ -37,7 +37,7 @@ import {
   text,
   type ValuesOf,
 } from '../../protocol/core/edge/settings/setting-types.ts'
-import { ROOM_SETTINGS } from '../../protocol/core/room/server/config.ts'
+import { ROOM_SETTINGS } from '../../protocol/rooms/server/config.ts'
 import { PATH_CENTS_MAX as DEFAULT_PATH_CENTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { FEATURES as featuresSetting } from './optional-features.ts'
 

@@ -23,7 +23,7 @@ import {
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { getRequestRegion } from '../core/routing/region.ts'
+import { getRequestRegion } from '../routing/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {

@@ -24,7 +24,7 @@ import { hashAddress } from '../core/client-address.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { getRequestRegion } from '../core/routing/region.ts'
+import { getRequestRegion } from '../routing/region.ts'
 import { queryShard } from './shard-client.ts'
 
 /**

@@ -16,7 +16,7 @@ import {
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuseWith } from '../core/refusal.ts'
-import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
+import { type DeviceStore, issuedAtMs, userRefusal } from '../features/users/index.ts'
 import { getFirstMailbox, getMailboxInSlot, getOwner, type MailboxStub } from './mailbox-objects.ts'
 
 const encodeAnnouncement = (replacement: Replacement) =>

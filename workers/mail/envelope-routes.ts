@@ -8,7 +8,7 @@ import {
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
-import { proofOfWorkAudience } from '../core/bootstrap/passes.ts'
+import { proofOfWorkAudience } from '../bootstrap/passes.ts'
 import { getPayer } from '../core/budget.ts'
 import { addressTag } from '../core/client-address.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'

@@ -20,7 +20,7 @@ import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/
 import { getPayer, pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
-import { getBody } from '../core/routing/validation.ts'
+import { getBody } from '../routing/validation.ts'
 import { socketRequest, socketRoute } from '../core/sockets.ts'
 import { registerDevice } from './devices.ts'
 import {

@@ -19,12 +19,12 @@ import {
   senderSource,
 } from '../../protocol/mail/crypto/put-proof.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
-import { proofOfWorkAudience } from '../core/bootstrap/passes.ts'
+import { proofOfWorkAudience } from '../bootstrap/passes.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import { addressTag, addressToLimit } from '../core/client-address.ts'
 import { admissionContext } from '../core/edge-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { extraBitsForCaller } from '../core/rate-limit/rate-limit.ts'
+import { extraBitsForCaller } from '../rate-limit/rate-limit.ts'
 import { refuse, refuseWith, type RequestRefusal } from '../core/refusal.ts'
 import {
   findDeviceMailbox,

@@ -2,7 +2,7 @@
 // it.
 
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import type { MemberAccess } from '../../../protocol/rooms/client/roster.ts'
 import type { Contact, To, Via } from '../api.ts'
 
 export type { PeerId }

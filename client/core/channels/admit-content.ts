@@ -1,6 +1,6 @@
 // Decides whether a room accepts a stream or a call from an endpoint.
 
-import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, RoomPeer } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'

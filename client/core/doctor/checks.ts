@@ -1,5 +1,5 @@
 // The doctor finds out why peers cannot connect. These are its checks, which both `npx waypost
-// doctor` (cli/doctor/index.ts) and the dashboard (dashboard/doctor) run and then render. They are
+// doctor` (cli/features/doctor/index.ts) and the dashboard (dashboard/doctor) run and then render. They are
 // in the core so that they work without any feature. Applications never load them.
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
@@ -9,7 +9,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
 import { unlessThrown } from '../../../protocol/core/base/parsing.ts'
 import type { BootstrapResponse } from '../../../protocol/core/edge/bootstrap.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,

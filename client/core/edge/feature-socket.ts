@@ -14,7 +14,7 @@ import type {
   SocketEnd,
   SocketState,
 } from '../../../protocol/core/reconnecting-socket/types.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PONG,

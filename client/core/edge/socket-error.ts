@@ -3,7 +3,7 @@
 import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
-import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
+import type { EndReason } from '../../../protocol/rooms/client/machine.ts'
 import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 
 export type SocketOutcome = 'accepted' | FailedOutcome

@@ -2,7 +2,7 @@
 // other peers. Each message is tagged with the feature's name, and travels over the client's links.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { lacks } from '../../../protocol/rooms/client/roster.ts'
 import { requestAbsenceNotice } from '../../../protocol/core/wire/feature-absence.ts'
 import {
   encodeFeatureMessage,

@@ -3,18 +3,18 @@
 
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
+import { JOIN_WITHIN_MS } from '../../../protocol/rooms/client/limits.ts'
 import type {
   EndReason,
   RoomEvent,
   RoomEventOf,
-} from '../../../protocol/core/room/client/machine.ts'
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+} from '../../../protocol/rooms/client/machine.ts'
+import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import { getClient, type WaypostClient } from '../client.ts'
-import { ActiveRoom } from '../room/active-room.ts'
+import { ActiveRoom } from '../../rooms/active-room.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /**

@@ -9,7 +9,7 @@ import type { WaypostClient } from '../client.ts'
 import type { MessageParties, RouterPort } from '../extensions.ts'
 import { decodeOrReject, isForClientChannel } from '../incoming.ts'
 import type { Handling } from '../link/handling.ts'
-import { BLOCKED_PREFIX } from '../room/blocked-peers.ts'
+import { BLOCKED_PREFIX } from '../../rooms/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {
   const { sender, channels } = client

@@ -21,7 +21,7 @@ import {
   type Received,
 } from '../../../protocol/core/link/machine.ts'
 import type { Outcome, OutgoingMessage } from '../../../protocol/core/link/outgoing-lane.ts'
-import type { Departure, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import type { Departure, MemberAccess } from '../../../protocol/rooms/client/roster.ts'
 import {
   type DeclineReason,
   type Rejection,

@@ -29,7 +29,7 @@ import {
   recordExpiryMs,
   refusal,
 } from '../../../protocol/dht/types.ts'
-import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
+import { type Holder, type HolderListener, openHolder } from '../../features/connections/index.ts'
 import {
   type FeatureHost,
   getFeatureHost,

@@ -4,7 +4,7 @@
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { KnownMember } from '../../../protocol/rooms/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import {
   type DiscoveryEffect,
@@ -12,7 +12,7 @@ import {
   DiscoveryMachine,
 } from '../../../protocol/dht/mesh/discovery/machine.ts'
 import { type RoomPrefix, toRoomName } from '../../../protocol/dht/mesh/discovery/rooms.ts'
-import type { Holder, HolderListener } from '../../connections/index.ts'
+import type { Holder, HolderListener } from '../../features/connections/index.ts'
 import {
   type Endpoint,
   type FeatureHost,

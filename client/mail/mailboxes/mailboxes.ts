@@ -41,7 +41,7 @@ import {
   setAlarm,
 } from '../../core/index.ts'
 import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../../core/internals.ts'
-import type { DeviceReplacement } from '../../users/index.ts'
+import type { DeviceReplacement } from '../../features/users/index.ts'
 import { PrekeyPublisher } from '../keys/prekeys.ts'
 import type { MailState } from '../keys/state.ts'
 import { restoreSubscription } from '../push-subscription.ts'

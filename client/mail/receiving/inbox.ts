@@ -20,7 +20,7 @@ import type {
   StoredInbox,
 } from '../../../protocol/mail/inbox/types.ts'
 import { MachineRunner } from '../../core/index.ts'
-import type { Sender } from '../../users/index.ts'
+import type { Sender } from '../../features/users/index.ts'
 import { type LeaderContext, OrderedTasks } from '../context.ts'
 import { IN_MESSAGES, IN_PARTS, IN_SEQUENCES } from '../storage.ts'
 import type { ToLeader } from '../tabs/channel.ts'

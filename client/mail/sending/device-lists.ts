@@ -9,7 +9,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../../protocol/mail/mailbox/devices.ts'
-import type { Pins } from '../../users/index.ts'
+import type { Pins } from '../../features/users/index.ts'
 import type { ReachableEdges } from '../mailboxes/mailboxes.ts'
 import type { PeerTab } from '../tabs/channel.ts'
 

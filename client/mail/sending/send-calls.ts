@@ -17,7 +17,7 @@ import {
   type RoutingInput,
   RoutingMachine,
 } from '../../../protocol/mail/routing.ts'
-import { hasPendingKey } from '../../../protocol/users/pins.ts'
+import { hasPendingKey } from '../../../protocol/features/users/pins.ts'
 import { type Endpoint, MachineRunner, nowMs, type Via, within } from '../../core/index.ts'
 import {
   getAccount,

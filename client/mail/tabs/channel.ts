@@ -7,7 +7,7 @@ import type { Failure, NewMessage } from '../../../protocol/mail/outbox/types.ts
 import type { ChannelReceipt } from '../../../protocol/mail/routing.ts'
 import { type FeatureHost, loadCode, type Via } from '../../core/index.ts'
 import { openTabChannel } from '../../core/internals.ts'
-import type { DeviceReplacement } from '../../users/index.ts'
+import type { DeviceReplacement } from '../../features/users/index.ts'
 
 export interface OutgoingMail extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
   readonly data: Uint8Array

@@ -73,7 +73,7 @@ export function BanControls({ network, id, isBanned, onChanged }: BanControlsPro
 // Each announces its success to screen readers, and resolves to the failure if there is one.
 
 // Other parts of the dashboard may not import the feature's protocol, so they get this type here.
-export type { Ban } from '../../../protocol/admin/blacklist/machine.ts'
+export type { Ban } from '../../../protocol/features/admin/blacklist/machine.ts'
 
 interface BanRequest {
   readonly network: string

@@ -1,6 +1,6 @@
 // The shared notes: a Yjs text that records who wrote what, and where each user's caret is.
 
-import type { RoomDocument } from '../../../client/documents/index.ts'
+import type { RoomDocument } from '../../../client/features/documents/index.ts'
 import {
   createAbsolutePositionFromRelativePosition,
   createRelativePositionFromJSON,
@@ -9,7 +9,7 @@ import {
   type RelativePosition,
   relativePositionToJSON,
   type YText,
-} from '../../../client/documents/internals.ts'
+} from '../../../client/features/documents/internals.ts'
 
 /** A piece of text by one author. The initial text has none. */
 export interface AuthoredText {

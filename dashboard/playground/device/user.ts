@@ -2,7 +2,7 @@
 // mail and the DHT. It uses only Waypost's public API.
 
 import { openDht } from '../../../client/dht/index.ts'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openDocument } from '../../../client/features/documents/index.ts'
 import {
   createClient,
   type Peer,

@@ -1,5 +1,5 @@
 // Manages the sockets of third-party clients, such as PeerJS and y-websocket, for the objects in
-// durable-objects/compat/. An object calls `acceptOrRefuse` for each new socket, and `charge` or
+// durable-objects/features/compat/. An object calls `acceptOrRefuse` for each new socket, and `charge` or
 // `readJson` for each incoming frame. It can keep its own *data* with each socket.
 //
 // These clients know nothing of Waypost's frames or pings, and cannot renew their access, which

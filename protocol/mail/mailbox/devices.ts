@@ -12,7 +12,7 @@
 // 3. Replacements have strictly increasing times, so a client can tell which ones it has reported.
 
 import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
-import { isFresh } from '../../users/directory.ts'
+import { isFresh } from '../../features/users/directory.ts'
 import { MAIL_DEVICES_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 
 // ---- what is stored and listed ------------------------------------------------------------------

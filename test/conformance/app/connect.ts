@@ -2,7 +2,7 @@
 
 import { type ClientOptions, createClient } from '../../../client/index.ts'
 import { openMail } from '../../../client/mail.ts'
-import { enableConnections, enablePeerExchange } from '../../../client/network.ts'
+import { enableConnections, enablePeerExchange } from '../../../client/experimental/network.ts'
 
 export type ConnectOptions = Omit<ClientOptions, 'edge'>
 

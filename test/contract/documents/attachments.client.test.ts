@@ -8,11 +8,11 @@ import {
   openDocument,
   openPrivateDocument,
   undeleteDocument,
-} from '../../../client/documents/index.ts'
+} from '../../../client/features/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import type { Access } from '../../../client/server/index.ts'
-import { digestOf, storedBytesAt } from '../../attachments/helpers.ts'
-import { body } from '../../documents/contents.ts'
+import type { Access } from '../../../client/features/server/index.ts'
+import { digestOf, storedBytesAt } from '../../features/attachments/helpers.ts'
+import { body } from '../../features/documents/contents.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'

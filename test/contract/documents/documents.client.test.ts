@@ -11,9 +11,9 @@ import {
   listDocuments,
   openDocument,
   openPrivateDocument,
-} from '../../../client/documents/index.ts'
+} from '../../../client/features/documents/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import { body, saved, shows, synced, text } from '../../documents/contents.ts'
+import { body, saved, shows, synced, text } from '../../features/documents/contents.ts'
 import { cheapenPasswords } from '../../support/cheap-passwords.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'

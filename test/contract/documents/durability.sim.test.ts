@@ -2,7 +2,7 @@
 // in virtual time.
 
 import { expect, it } from 'vitest'
-import { createFile } from '../../documents/simulated-file.ts'
+import { createFile } from '../../features/documents/simulated-file.ts'
 import { openCopy } from '../../sim/clients/document-copy.ts'
 import { MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { numbers } from '../members.ts'

@@ -1,7 +1,7 @@
 // Tests documents where `crypto.subtle` is missing, as on a page that is served over plain HTTP.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openDocument } from '../../../client/features/documents/index.ts'
 import { openClient } from '../../support/clients.ts'
 
 it('says that a password needs crypto.subtle', async () => {

@@ -3,7 +3,7 @@
 // documents.client.test.ts covers that kind of access.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { SharedDocument } from '../../../client/documents/index.ts'
+import type { SharedDocument } from '../../../client/features/documents/index.ts'
 import type { Waypost } from '../../../client/index.ts'
 import { openCopy, openRoomCopy } from '../../sim/clients/document-copy.ts'
 import { HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../../sim/clients/team.ts'

@@ -1,9 +1,9 @@
 // Tests how a member recovers from a stolen key on an open edge, where there are no logins and no
 // user directory.
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { listDocuments, openPrivateDocument } from '../../../client/documents/index.ts'
+import { listDocuments, openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { replaceIdentity } from '../../../client/users.ts'
-import { body, saved, shows, text } from '../../documents/contents.ts'
+import { body, saved, shows, text } from '../../features/documents/contents.ts'
 import { openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { deviceDirectory, secretOf } from '../../support/users.ts'

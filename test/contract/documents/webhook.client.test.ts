@@ -2,7 +2,7 @@
 // rate.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { openDocument } from '../../../client/documents/index.ts'
+import { openDocument } from '../../../client/features/documents/index.ts'
 import { openClient } from '../../support/clients.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'

@@ -1,7 +1,7 @@
 // Tests that handles can be used at once, and keep trying until they are closed or refused.
 
 import { expect, it } from 'vitest'
-import type { Access } from '../../../client/server/index.ts'
+import type { Access } from '../../../client/features/server/index.ts'
 import { MINUTE, SECOND, startTeam, type Tab } from '../../sim/clients/team.ts'
 import { join, numbers, watch } from '../members.ts'
 

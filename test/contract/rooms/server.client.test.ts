@@ -1,7 +1,7 @@
 // Tests the calls of `waypost/server` that name a room, and how a room's members see the server.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { type Backend, createBackend, SERVER_USER_ID } from '../../../client/server/index.ts'
+import { type Backend, createBackend, SERVER_USER_ID } from '../../../client/features/server/index.ts'
 import { newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../../support/tokens.ts'

@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { ByteStream } from '../../../client/index.ts'
-import { createFile } from '../../documents/simulated-file.ts'
+import { createFile } from '../../features/documents/simulated-file.ts'
 import { DAY, HOUR, MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { fillRoom, type Member, watch } from '../members.ts'
 

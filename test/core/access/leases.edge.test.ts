@@ -4,7 +4,7 @@ import { afterEach, expect, it, vi } from 'vitest'
 import { createToken } from '../../../client/create-token.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
+import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import {
   createJoinFrame,
@@ -15,7 +15,7 @@ import {
 } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
-import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 

@@ -14,7 +14,7 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
-import { checkAccess } from '../../../workers/core/routing/route-access.ts'
+import { checkAccess } from '../../../workers/routing/route-access.ts'
 import { isAdminToken } from '../../../workers/core/access/admin-token.ts'
 import type {
   AccessRule,

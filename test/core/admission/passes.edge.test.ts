@@ -28,7 +28,7 @@ import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { bidForPass, readPass } from '../../support/passes.ts'
-import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]

@@ -4,7 +4,7 @@
 import { exports } from 'cloudflare:workers'
 import { afterEach, expect, it, vi } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { withCore } from '../../../workers/core/routing/core-feature.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
 import * as features from '../../../workers/features.ts'
 import { ADMIN_TOKEN, administered } from '../../support/edge/admin.ts'
 import { newPeer, RoomSocket } from '../../support/edge/socket.ts'

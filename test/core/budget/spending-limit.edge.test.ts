@@ -1,7 +1,7 @@
 // Tests what an edge reports once its account has reached the spending limit for Durable Objects.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { SignalingRoom } from '../../../durable-objects/core/rooms/signaling-room.ts'
+import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import { ServiceObject } from '../../../durable-objects/core/service-object.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'

@@ -2,7 +2,7 @@
 // are tested in test/mail/edge/breakers.edge.test.ts.
 
 import { describe, expect, it, vi } from 'vitest'
-import { SignalingRoom } from '../../../durable-objects/core/rooms/signaling-room.ts'
+import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'

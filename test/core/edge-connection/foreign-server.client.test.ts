@@ -8,7 +8,7 @@ import { afterEach, describe, expect, it } from 'vitest'
 import type { RoomOptions } from '../../../client/index.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
+import { offeredPass } from '../../../protocol/rooms/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,

@@ -4,7 +4,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { UNREAD_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
+import { UNREAD_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { LocalEdge } from '../../support/local-edge.ts'

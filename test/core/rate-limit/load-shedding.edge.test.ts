@@ -16,7 +16,7 @@ import {
   openRoomSocket,
   requestRoute,
 } from '../admission/gate-requests.edge.ts'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
 afterEach(() => vi.restoreAllMocks())

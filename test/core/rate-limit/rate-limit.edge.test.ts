@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { JOIN_HEADER } from '../../../protocol/rooms/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { getAddressOrPrefix } from '../../../workers/core/client-address.ts'
@@ -19,7 +19,7 @@ import {
   openRoomSocket,
   requestRoute,
 } from '../admission/gate-requests.edge.ts'
-import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
+import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const ONE = { RATE_ADDRESS_PER_SECOND: 1 }
 /** Each test begins a minute after the previous one, so that all limits are fresh. */

@@ -2,7 +2,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 async function bootstrap(query = '', cf: Record<string, unknown> = {}) {
   const request = new Request(`https://edge.example/v1/bootstrap${query}`, { cf } as RequestInit)

@@ -6,7 +6,7 @@ import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { createSubprotocols } from '../../support/passes.ts'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const TOKEN = 'A'.repeat(43)
 

@@ -2,8 +2,8 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { withCore } from '../../../workers/core/routing/core-feature.ts'
-import { openApiDocument } from '../../../workers/core/routing/openapi.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
+import { openApiDocument } from '../../../workers/routing/openapi.ts'
 import * as features from '../../../workers/features.ts'
 import { expectDescribed, fetchDescribed } from '../../support/edge/openapi-response.ts'
 

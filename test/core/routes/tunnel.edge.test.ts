@@ -19,13 +19,13 @@ import {
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { Tunnel } from '../../../workers/core/routing/tunnel.ts'
+import { Tunnel } from '../../../workers/routing/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { createSubprotocols } from '../../support/passes.ts'
-import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 /**
  * Returns a function that reads events until one matches a predicate. That function returns

@@ -9,11 +9,11 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { TURN_REQUESTS_BURST, TURN_REQUESTS_PER_SECOND } from '../../../protocol/core/edge/turn.ts'
-import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/bootstrap/turn.ts'
+import { coturnServer, hmac, rankTurnServers } from '../../../workers/bootstrap/turn.ts'
 import type { RawCoreSettings } from '../../../workers/core/settings.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const STUN = { urls: ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478'] }
 const COTURN = {

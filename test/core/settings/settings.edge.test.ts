@@ -5,7 +5,7 @@ import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
 import { RoomSocket, refusedFor } from '../../support/edge/socket.ts'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 async function ask(
   path: string,

@@ -2,7 +2,7 @@
 // edge's credentials expire during the test. Some tests do not need coturn.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { coturnServer } from '../../../workers/core/bootstrap/turn.ts'
+import { coturnServer } from '../../../workers/bootstrap/turn.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
 import type { ConnectOptions } from '../../support/connect.ts'

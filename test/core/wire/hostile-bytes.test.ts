@@ -6,8 +6,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { newMember, packMember, unpackMember } from '../../../protocol/core/room/server/member.ts'
-import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
+import { newMember, packMember, unpackMember } from '../../../protocol/rooms/server/member.ts'
+import { offeredJoin, offersWaypost } from '../../../protocol/rooms/upgrade-headers.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   FRAME,

@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { addressSlot, memberAddress } from '../../../protocol/core/room/server/member.ts'
+import { addressSlot, memberAddress } from '../../../protocol/rooms/server/member.ts'
 
 it('a member address contains its slot, for any session', () => {
   fc.assert(

@@ -7,12 +7,12 @@ import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { CARD, LINK_FRAME, PART } from '../../../protocol/core/link/frames.ts'
-import { ROOM_MESSAGE, readFrame } from '../../../protocol/core/room/delivery/frames.ts'
+import { ROOM_MESSAGE, readFrame } from '../../../protocol/rooms/delivery/frames.ts'
 import {
   joinSubprotocols,
   offeredJoin,
   offeredPass,
-} from '../../../protocol/core/room/upgrade-headers.ts'
+} from '../../../protocol/rooms/upgrade-headers.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import {
   DECLINE,

@@ -7,7 +7,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { newAddress, requestRoute } from '../../core/admission/gate-requests.edge.ts'
-import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../support/passes.ts'
 import { cidText, newPeer, RECORD_TYPE, randomBytes, signAnnouncement } from './http.edge.ts'
 

@@ -9,7 +9,7 @@ import { parseShardName, rootPrefix, shardObjectName } from '../../../protocol/d
 import { readSignedRecord } from '../../../protocol/dht/records/signed-record.ts'
 import type { Key, ShardRequest } from '../../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../../workers/dht/shard-client.ts'
-import { askWith } from '../../core/signaling-room/rooms.edge.ts'
+import { askWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { passFor } from '../../support/passes.ts'
 import {
   newPeer,

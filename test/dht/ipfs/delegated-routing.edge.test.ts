@@ -1,7 +1,7 @@
 // Checks the responses of the Delegated Routing API against the OpenAPI document.
 
 import { describe, expect, it } from 'vitest'
-import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 
 describe('Delegated Routing API', () => {

@@ -8,7 +8,7 @@ import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
 import { newAddress, requestRoute } from '../../core/admission/gate-requests.edge.ts'
-import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../edge/http.edge.ts'
 
 /**

@@ -10,7 +10,7 @@ import { envelopeCost } from '../../../protocol/mail/cost.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
-import { askWith, deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { type Answered, fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import {

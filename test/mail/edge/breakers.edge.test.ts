@@ -8,7 +8,7 @@ import {
   CALL_TIMEOUT_MS,
   OBJECT_CALLS_MIN,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
-import { shedder } from '../../../workers/core/rate-limit/load-shedding.ts'
+import { shedder } from '../../../workers/rate-limit/load-shedding.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'

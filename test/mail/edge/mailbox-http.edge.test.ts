@@ -7,7 +7,7 @@ import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { MAILBOX_FREE_DRAWS } from '../../../protocol/mail/mailbox/limits.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
-import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { passFor } from '../../support/passes.ts'

@@ -10,7 +10,7 @@ import {
   JOIN_TIMEOUT_MS,
   PONG_SHORT_TIMEOUT_MS,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/rooms/server/limits.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,

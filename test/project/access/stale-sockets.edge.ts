@@ -12,4 +12,4 @@ export {
   TopicRelay,
   TunnelInbox,
 } from '../../../workers/index.ts'
-export { Chat, default } from '../../compat/parties/worker.edge.ts'
+export { Chat, default } from '../../features/compat/parties/worker.edge.ts'

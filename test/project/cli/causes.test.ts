@@ -2,13 +2,13 @@
 
 import { expect, it } from 'vitest'
 import { CommandError } from '../../../cli/terminal.ts'
-import { explainFailure } from '../../../cli/doctor/journey.ts'
-import { explainStartError } from '../../../cli/node/index.ts'
+import { explainFailure } from '../../../cli/features/doctor/journey.ts'
+import { explainStartError } from '../../../cli/experimental/peer/index.ts'
 import { testTurn } from '../../../cli/turn.ts'
 import type { Examination, UdpProbes } from '../../../client/core/doctor/examination.ts'
 import { checkUdpAndNat, turnFinding } from '../../../client/core/doctor/udp-checks.ts'
 import { errorForCloseCode } from '../../../client/core/edge/socket-error.ts'
-import { startPeer } from '../../../client/node/peer/index.ts'
+import { startPeer } from '../../../client/experimental/peer/index.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 

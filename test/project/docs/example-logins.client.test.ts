@@ -45,7 +45,7 @@ afterAll(async () => {
 
 async function loadApp(name: string, code: string): Promise<Hono> {
   const outfile = join(folder, `${name}.mjs`)
-  const server = pathToFileURL(join(root, 'client/server/index.ts')).href
+  const server = pathToFileURL(join(root, 'client/features/server/index.ts')).href
   const contents = code
     .replace("'waypost/server'", JSON.stringify(server))
     .replaceAll('createBackend(c.env)', `createBackend(c.env, { edge: '${edge.url}' })`)

@@ -3,8 +3,8 @@
 
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { describe, expect, it } from 'vitest'
-import { withCore } from '../../../workers/core/routing/core-feature.ts'
-import { openApiDocument } from '../../../workers/core/routing/openapi.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
+import { openApiDocument } from '../../../workers/routing/openapi.ts'
 import * as features from '../../../workers/features.ts'
 
 interface Described {

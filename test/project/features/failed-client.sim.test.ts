@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import { createFile } from '../../documents/simulated-file.ts'
+import { createFile } from '../../features/documents/simulated-file.ts'
 import { errorCode, startTeam } from '../../sim/clients/team.ts'
 
 it.each(['signed-out', 'closed'])('rejects new calls of features with `%s`', async (code) => {

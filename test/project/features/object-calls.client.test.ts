@@ -3,13 +3,13 @@
 
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import { openDocument } from '../../../client/documents/index.ts'
-import { createBackend } from '../../../client/server/index.ts'
+import { openDocument } from '../../../client/features/documents/index.ts'
+import { createBackend } from '../../../client/features/server/index.ts'
 import { openClient } from '../../support/clients.ts'
 import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
 import { newUser, openUser } from '../../support/users.ts'
-import { subscribe } from '../../topics/subscribers.ts'
+import { subscribe } from '../../features/topics/subscribers.ts'
 
 async function lastRequest(edge: TestEdge, pathEnd: string) {
   const request = (await edge.requests()).findLast(({ path }) => path.endsWith(pathEnd))

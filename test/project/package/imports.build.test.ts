@@ -30,7 +30,7 @@ it("a chat's build contains no feature that it does not import", async () => {
   const { features, sources } = await contentsOf()
 
   expect(features).toEqual(ALWAYS)
-  expect(sources).not.toContain('client/users/api.ts')
+  expect(sources).not.toContain('client/features/users/api.ts')
 })
 
 it.each([
@@ -66,7 +66,7 @@ async function loadedBy(entryPoint: string): Promise<string[]> {
 }
 
 it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
-  const loaded = await loadedBy('client/server/index.js')
+  const loaded = await loadedBy('client/features/server/index.js')
 
   expect(loaded).toContain('chunks/base.js')
   expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])

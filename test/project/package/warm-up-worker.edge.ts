@@ -1,9 +1,9 @@
 // A Worker that creates edges in global scope and in a request, and responds with the outcomes of
 // their rehearsals and with its counts.
 
-import { createEdge } from '../../../workers/core/routing/edge.ts'
+import { createEdge } from '../../../workers/routing/edge.ts'
 import type { EdgeFeature } from '../../../workers/core/feature.ts'
-import { withCore } from '../../../workers/core/routing/core-feature.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
 import { getUnreportedCounts } from '../../../workers/core/metrics/counters.ts'
 import * as features from '../../../workers/features.ts'
 

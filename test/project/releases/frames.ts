@@ -9,9 +9,9 @@ import {
   parseDocumentFrame,
   parsePage,
   parseRead,
-} from '../../../protocol/documents/frames.ts'
+} from '../../../protocol/features/documents/frames.ts'
 import { encodeMail, tryDecodeMail } from '../../../protocol/mail/frames.ts'
-import { decodeFrames, encodeFrames } from '../../../protocol/topics/frames.ts'
+import { decodeFrames, encodeFrames } from '../../../protocol/features/topics/frames.ts'
 
 export interface RecordedMessage {
   readonly socket: keyof typeof SOCKETS

@@ -114,7 +114,7 @@ describe('the dependencies', () => {
         // for it.
         'protocol/core/admission/fingerprint.ts',
         // The DAG's machine compares hashes before it votes, and a machine is synchronous.
-        'protocol/dag/crypto/wire.ts',
+        'protocol/experimental/dag/crypto/wire.ts',
         // A join advances the room key before the next entry of the log is handled.
         'protocol/core/crypto/password-proofs.ts',
       ]),

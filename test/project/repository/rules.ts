@@ -35,7 +35,7 @@ interface Reach {
   readonly packages: readonly string[]
 }
 
-/** The last two entries are for the simulated platform in workers/testing. */
+/** The last two entries are for the simulated platform in workers/core/testing. */
 const RUNTIME_MODULES = ['cloudflare:', 'workerd:', 'node:async_hooks']
 const DASHBOARD_PACKAGES = [
   'd3-force',
@@ -109,12 +109,12 @@ export const imports: Rule = (sources) =>
         }
 
         // The rest of the client and the dashboard get Yjs through this one file.
-        if (source.path === 'client/documents/yjs.ts' && specifier === 'yjs') {
+        if (source.path === 'client/features/documents/yjs.ts' && specifier === 'yjs') {
           return []
         }
 
         if (
-          source.path === 'client/documents/peers/awareness.ts' &&
+          source.path === 'client/features/documents/peers/awareness.ts' &&
           specifier.startsWith('y-protocols/')
         ) {
           return []
@@ -192,7 +192,7 @@ export const features: Rule = (sources) =>
       }),
     )
 
-const DOCUMENT_INTERNALS = 'client/documents/internals.ts'
+const DOCUMENT_INTERNALS = 'client/features/documents/internals.ts'
 
 function featureProblem(path: string, target: string): string | undefined {
   const [from, to] = [locationOf(path), locationOf(target)]
@@ -225,7 +225,7 @@ function featureProblem(path: string, target: string): string | undefined {
 
   // This file has the functions of `waypost/users`. The feature's index.ts is its interface for
   // other features.
-  if (from.part === undefined && target === 'client/users/api.ts') {
+  if (from.part === undefined && target === 'client/features/users/api.ts') {
     return undefined
   }
 
@@ -238,7 +238,7 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  if (path === 'client/document-mover.ts' && target === 'client/documents/list/replacement.ts') {
+  if (path === 'client/document-mover.ts' && target === 'client/features/documents/list/replacement.ts') {
     return undefined
   }
 

@@ -6,7 +6,7 @@ import type {
   PrivateDocumentOptions,
   ReadyDocument,
   SharedDocument,
-} from '../../../client/documents/index.ts'
+} from '../../../client/features/documents/index.ts'
 import { SECOND, type Tab } from './team.ts'
 
 /** Long enough for an edit to be stored at the edge, and to reach the other members. */

@@ -1,7 +1,7 @@
 // Tests when a large transfer uses several connections, and what happens when they fail.
 
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { configure } from '../../../client/connections/index.ts'
+import type { configure } from '../../../client/features/connections/index.ts'
 import { EXTRA_IDLE_MS } from '../../../protocol/core/streams/limits.ts'
 import { EXTRA_CONNECTIONS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { LinkScene } from './link-scene.ts'
@@ -19,7 +19,7 @@ let newScene: () => Scene
 let scene: Scene
 
 beforeAll(async () => {
-  newScene = await LinkScene.compile('client/connections/index.ts')
+  newScene = await LinkScene.compile('client/features/connections/index.ts')
 })
 beforeEach(() => {
   scene = newScene()

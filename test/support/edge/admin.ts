@@ -1,7 +1,7 @@
 // Sends admin requests to the edge under test.
 
 import { exports } from 'cloudflare:workers'
-import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 export const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'
 export const ADMIN = { Authorization: `Bearer ${ADMIN_TOKEN}` }

@@ -3,7 +3,7 @@
 import { exports } from 'cloudflare:workers'
 import parsePrometheus from 'parse-prometheus-text-format'
 import { expect } from 'vitest'
-import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
+import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 interface Sample {
   readonly value?: string

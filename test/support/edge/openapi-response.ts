@@ -3,8 +3,8 @@
 
 import { exports } from 'cloudflare:workers'
 import { Validator } from '@cfworker/json-schema'
-import { withCore } from '../../../workers/core/routing/core-feature.ts'
-import { openApiDocument } from '../../../workers/core/routing/openapi.ts'
+import { withCore } from '../../../workers/routing/core-feature.ts'
+import { openApiDocument } from '../../../workers/routing/openapi.ts'
 import * as features from '../../../workers/features.ts'
 
 interface Operation {

@@ -1,7 +1,7 @@
 // Authorization on a closed edge. The application decides what a peer may do through a signed
 // token, the `authorize` hook, or both. The decision about a socket is recorded in a lease.
 //
-// ../routing/route-access.ts calls `issueLease` once it has checked the peer's pass. `decideAccess`
+// ../../routing/route-access.ts calls `issueLease` once it has checked the peer's pass. `decideAccess`
 // makes the decision itself, and also serves third-party clients.
 
 import {
@@ -31,7 +31,7 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
+import { GROUP_PREFIX } from '../../../protocol/rooms/origin.ts'
 import type { AuthorizeRequest, EdgeContext } from '../feature.ts'
 import { logFailure } from '../metrics/log.ts'
 import { type RequestRefusal, Unavailable } from '../refusal.ts'

@@ -1,7 +1,7 @@
 // Reads the credentials that a request presents, and recognizes the requests that need none.
 
 import type { Access } from '../../../protocol/core/access/access.ts'
-import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
+import { offeredPass } from '../../../protocol/rooms/upgrade-headers.ts'
 import type { RefusalOptions } from '../refusal.ts'
 
 /** The options of a refusal with status 401. */

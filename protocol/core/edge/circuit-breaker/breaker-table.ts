@@ -5,7 +5,7 @@
 // object cannot block calls to the others. The class breaker opens only when many objects fail at
 // once.
 //
-// The Worker keeps one table for each class in each isolate. workers/core/routing/object-calls.ts
+// The Worker keeps one table for each class in each isolate. workers/routing/object-calls.ts
 // calls `tryCall` before every call to an object, and `record` after it.
 
 import { BoundedMap } from '../../base/bounded-map.ts'

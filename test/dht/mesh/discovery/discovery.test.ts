@@ -3,8 +3,8 @@
 // per bucket, without exceeding a browser's link limit.
 
 import { describe, expect, it } from 'vitest'
-import { RETRY_MS } from '../../../../protocol/connections/limits.ts'
-import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
+import { RETRY_MS } from '../../../../protocol/features/connections/limits.ts'
+import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
 import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {

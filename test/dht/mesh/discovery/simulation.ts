@@ -6,8 +6,8 @@ import {
   ConnectionManager,
   type ManagerEffect,
   type ManagerInput,
-} from '../../../../protocol/connections/manager/machine.ts'
-import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
+} from '../../../../protocol/features/connections/manager/machine.ts'
+import { DEFAULTS } from '../../../../protocol/features/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
   type DiscoveryEffect,

@@ -1,10 +1,10 @@
 // The edge for simulations of the core, which has only rooms. This file is bundled with the
 // product, and its exports are an `EdgeCode` (workerd.ts). Features add to `routes` and `objects`.
 
-import { SignalingRoom } from '../../../../durable-objects/core/rooms/signaling-room.ts'
-import { bootstrapRoute } from '../../../../workers/core/bootstrap/bootstrap.ts'
-import { roomRoutes } from '../../../../workers/core/rooms/rooms.ts'
-import { checkRoute } from '../../../../workers/core/routing/validation.ts'
+import { SignalingRoom } from '../../../../durable-objects/rooms/signaling-room.ts'
+import { bootstrapRoute } from '../../../../workers/bootstrap/bootstrap.ts'
+import { roomRoutes } from '../../../../workers/rooms/rooms.ts'
+import { checkRoute } from '../../../../workers/routing/validation.ts'
 import { settings } from '../../../../workers/core/settings.ts'
 import { bareWorker } from '../bare-worker.ts'
 

@@ -3,7 +3,7 @@
 // types.
 
 export * as Y from 'yjs'
-export { downloadWhenAvailable } from '../../../../client/attachments/index.ts'
+export { downloadWhenAvailable } from '../../../../client/features/attachments/index.ts'
 export { attachments } from '../../../../client/attachments.ts'
 export { getClient } from '../../../../client/core/client.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
@@ -15,8 +15,8 @@ export {
   deriveMemberAccess,
   deriveMemberKeys,
   derivePrivateAccess,
-} from '../../../../client/documents/access.ts'
-export { formatUrl, parseId, parseUrl } from '../../../../client/documents/document-url.ts'
+} from '../../../../client/features/documents/access.ts'
+export { formatUrl, parseId, parseUrl } from '../../../../client/features/documents/document-url.ts'
 export {
   dismissDocument,
   fields,
@@ -27,14 +27,14 @@ export {
   openPrivateDocument,
   undeleteDocument,
   watchDocuments,
-} from '../../../../client/documents/index.ts'
-export { syncClosedDocuments } from '../../../../client/documents/list/background-sync.ts'
-export { getOpenDocuments } from '../../../../client/documents/open-documents.ts'
+} from '../../../../client/features/documents/index.ts'
+export { syncClosedDocuments } from '../../../../client/features/documents/list/background-sync.ts'
+export { getOpenDocuments } from '../../../../client/features/documents/open-documents.ts'
 export { createClient, hasErrorCode, identities } from '../../../../client/index.ts'
 export { openMail } from '../../../../client/mail.ts'
-export { openTopic } from '../../../../client/topics/index.ts'
-export { runReplacement } from '../../../../client/users/api.ts'
-export { getUsers } from '../../../../client/users/index.ts'
+export { openTopic } from '../../../../client/features/topics/index.ts'
+export { runReplacement } from '../../../../client/features/users/api.ts'
+export { getUsers } from '../../../../client/features/users/index.ts'
 export {
   acceptKey,
   createRecoveryPhrase,

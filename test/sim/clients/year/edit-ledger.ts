@@ -4,7 +4,7 @@
 // An edit adds a numbered line that stays, and rewrites a draft. A document's history therefore
 // grows much faster than its content, which exposes any cost that follows the history.
 
-import type { ReadyDocument } from '../../../../client/documents/index.ts'
+import type { ReadyDocument } from '../../../../client/features/documents/index.ts'
 import { NEVER } from '../application.ts'
 import type { Team } from '../team.ts'
 import type { Installation } from './installation.ts'

@@ -1,7 +1,7 @@
 // The application that the team uses, on one device: it opens the user's documents and listens for
 // mail. It calls only the public API, and reports everything to the ledgers.
 
-import type { ReadyDocument } from '../../../../client/documents/index.ts'
+import type { ReadyDocument } from '../../../../client/features/documents/index.ts'
 import type { Random } from '../../random.ts'
 import { DAY, type Device, HOUR, SECOND, type Tab } from '../team.ts'
 import type { EditLedger } from './edit-ledger.ts'

@@ -1,0 +1,238 @@
+// An agreement's socket to the edge. The first frame on each socket is a *welcome*, which holds the
+// *founding proposal*: the signed list of first members, whose hash is the agreement's id. This
+// class founds the agreement if the edge has none, and otherwise checks that it is the expected
+// one. Only then does it pass on the edge's messages.
+
+import { isSignedFor, roomHash } from '../../../protocol/experimental/agreement/crypto/signatures.ts'
+import {
+  decodeProposal,
+  encodeMessage,
+  ignoreMalformed,
+} from '../../../protocol/experimental/agreement/crypto/wire.ts'
+import { EDGE_FRAME, type Welcome } from '../../../protocol/experimental/agreement/edge-frames.ts'
+import { AGREEMENT_PING_MS } from '../../../protocol/experimental/agreement/limits.ts'
+import { agreementObjectName } from '../../../protocol/experimental/agreement/log-object.ts'
+import { NETWORK_ROOM } from '../../../protocol/experimental/agreement/settings.ts'
+import type { SignedProposal } from '../../../protocol/experimental/agreement/types.ts'
+import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { FRAME, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
+import type { FeatureHost, FeatureSocket, Resource } from '../../core/index.ts'
+import type { AgreementEvents, AgreementOptions } from './api.ts'
+import {
+  differentAgreementError,
+  hasExpectedFounders,
+  isFoundedByEdge,
+  missingAgreementError,
+  signFounding,
+} from './founding.ts'
+import { resolveMembership } from './members.ts'
+import type { Scope } from './scope.ts'
+
+export interface EdgeListener {
+  onMessage(bytes: Uint8Array): void
+  onConnectionChange(): void
+  /** The edge has lost or replaced the agreement, so we no longer listen to it. */
+  onMismatch(error: WaypostError): void
+}
+
+/** The socket closes with the agreement, and a fatal error closes the agreement. */
+type Lifetime = Pick<Resource<AgreementEvents>, 'closed' | 'end'>
+
+export class EdgeConnection {
+  readonly #host: FeatureHost
+  readonly #scope: Scope
+  readonly #options: AgreementOptions
+  readonly #lifetime: Lifetime
+  readonly #socket: FeatureSocket
+  /** Keeps the socket's events in order, even though checking a welcome is asynchronous. */
+  readonly #events = new SerialQueue()
+  readonly #opening = Promise.withResolvers<SignedProposal>()
+  /** The id of the founding proposal that we have accepted. Later welcomes must repeat it. */
+  #acceptedId: string | undefined
+  #listener: EdgeListener | undefined
+  #isConnected = false
+
+  constructor(host: FeatureHost, scope: Scope, options: AgreementOptions, lifetime: Lifetime) {
+    this.#host = host
+    this.#scope = scope
+    this.#options = options
+    this.#lifetime = lifetime
+
+    const query = scope.passwordTag === '' ? '' : `?tag=${scope.passwordTag}`
+    this.#socket = host.edge.createSocket({
+      path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
+      room: scope.name,
+      onMessage: (bytes) => this.#receiveFrame(bytes),
+      onLost: () => this.#enqueue(() => this.#setConnected(false)),
+      onEnd: (error) => void lifetime.end(error),
+    })
+
+    lifetime.closed.addEventListener('abort', () => this.#socket.close())
+  }
+
+  /** True while the socket is open, and its welcome had the right founding proposal. */
+  get isConnected(): boolean {
+    return this.#isConnected
+  }
+
+  /** Why the socket is not connected, if that is known. */
+  get disconnectCause(): WaypostError | undefined {
+    return this.#socket.cause as WaypostError | undefined
+  }
+
+  /**
+   * Connects, and resolves to the verified founding proposal. This never rejects. A failure goes to
+   * `lifetime.end` instead, which closes the agreement with that error.
+   */
+  open(): Promise<SignedProposal> {
+    this.#socket.start()
+    return this.#opening.promise
+  }
+
+  listen(listener: EdgeListener): void {
+    this.#listener = listener
+  }
+
+  send(bytes: Uint8Array): void {
+    this.#socket.send(bytes)
+  }
+
+  #receiveFrame(bytes: Uint8Array): void {
+    // If we reconnected, we would only resend the proposal that the edge has just refused.
+    if (isQuotaRefusal(bytes)) {
+      const problem = 'the edge cannot store the agreement, because a quota is used up'
+      this.#lifetime.end(new WaypostError('quota', problem))
+      return
+    }
+
+    // Other refusals do not decode as an `EDGE_FRAME`. We can ignore them, because the edge then
+    // closes the socket with the same code.
+    const frame = tryDecode(EDGE_FRAME, bytes)
+    if (frame === undefined) {
+      return
+    }
+
+    if (frame.kind === 'batch') {
+      return this.#enqueue(() => this.#receiveBatch(frame.messages))
+    }
+
+    // A welcome means that the edge has let us in, so the socket starts to ping. It may also hold a
+    // new *pass*, with which we prove our id on later connections.
+    this.#socket.markAccepted(AGREEMENT_PING_MS, frame.pass)
+    this.#enqueue(() => this.#receiveWelcome(frame))
+  }
+
+  #receiveBatch(messages: readonly Uint8Array[]): void {
+    if (this.#isConnected) {
+      for (const bytes of messages) {
+        this.#listener?.onMessage(bytes)
+      }
+    }
+  }
+
+  async #receiveWelcome(welcome: Welcome): Promise<void> {
+    const edgeHasAgreement = welcome.founding.length > 0
+    const mayFound = this.#expectedId === undefined
+    if (!edgeHasAgreement && mayFound) {
+      return this.#sendFounding(welcome.edge)
+    }
+
+    // If the edge lacks the agreement that we expect, the proposal is empty and does not decode.
+    const { hash } = this.#host.suite
+    const founding = await decodeProposal(hash, welcome.founding).catch(ignoreMalformed)
+    if (founding === undefined) {
+      return this.#rejectWelcome(missingAgreementError(this.#scope.name))
+    }
+
+    if (!(await this.#isExpected(founding))) {
+      return this.#rejectWelcome(differentAgreementError(this.#scope.name))
+    }
+
+    this.#acceptedId = founding.id
+    this.#setConnected(true)
+    this.#opening.resolve(founding)
+  }
+
+  #rejectWelcome(error: WaypostError): void {
+    const isStillOpening = this.#acceptedId === undefined
+    if (isStillOpening) {
+      throw error // `#enqueue` closes the agreement.
+    }
+
+    // An agreement that is already open carries on without the edge, over direct links.
+    this.#setConnected(false)
+    this.#listener?.onMismatch(error)
+  }
+
+  /**
+   * Several peers may try to found the agreement at once. The edge keeps the first proposal that it
+   * receives, and answers with a second welcome that holds it.
+   */
+  async #sendFounding(edgeId: string): Promise<void> {
+    const origin = { roomHash: await this.#hashRoom(), edgeId }
+    const { members = [this.#host.self.id], validators } = this.#options
+    const endpoints = this.#scope.endpoints()
+    const membership = await resolveMembership(this.#host, { members, validators }, endpoints)
+    const proposal = await signFounding(this.#host, origin, membership)
+
+    this.#socket.send(encodeMessage({ kind: 'proposal', proposal }))
+  }
+
+  get #expectedId(): string | undefined {
+    return this.#acceptedId ?? this.#options.id
+  }
+
+  async #isExpected(founding: SignedProposal): Promise<boolean> {
+    if (this.#expectedId !== undefined && founding.id !== this.#expectedId) {
+      return false
+    }
+
+    if (founding.key !== 'founding') {
+      return false
+    }
+
+    if (!(await hasExpectedFounders(this.#host, founding, this.#options))) {
+      return false
+    }
+
+    // The edge founds the network's agreement, and must not found any other.
+    const shouldBeFoundedByEdge = this.#scope.name === NETWORK_ROOM
+    if (isFoundedByEdge(founding) !== shouldBeFoundedByEdge) {
+      return false
+    }
+
+    return isSignedFor(this.#host.suite, await this.#hashRoom(), founding)
+  }
+
+  #hashRoom(): Promise<string> {
+    const { suite, self } = this.#host
+    const { name, passwordTag } = this.#scope
+    return roomHash(suite.hash, agreementObjectName(self.network, name, passwordTag))
+  }
+
+  #setConnected(isConnected: boolean): void {
+    this.#isConnected = isConnected
+    this.#listener?.onConnectionChange()
+  }
+
+  /** Runs a task after the earlier ones. If it throws, the agreement closes with that error. */
+  #enqueue(task: () => unknown): void {
+    void this.#events.run(async () => {
+      if (this.#lifetime.closed.aborted) {
+        return
+      }
+
+      try {
+        await task()
+      } catch (error) {
+        await this.#lifetime.end(error as WaypostError)
+      }
+    })
+  }
+}
+
+function isQuotaRefusal([frameType, code]: Uint8Array): boolean {
+  return frameType === FRAME.refusal && code === REFUSAL.quota
+}

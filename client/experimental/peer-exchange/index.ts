@@ -1,0 +1,16 @@
+// The feature that applications import from `waypost/experimental/network`.
+
+import { enableFeature, type Waypost } from '../../core/index.ts'
+import { open } from './open.ts'
+
+/**
+ * Lets connected peers tell each other about the peers and edges that they know. `dht.peers()`
+ * needs it, so call this first. If `edge` is a list, a client of an open edge can then also switch
+ * to an edge that its peers recommend.
+ *
+ * @example
+ * enablePeerExchange(createClient({ edge: ['/edge'] }))
+ */
+export function enablePeerExchange(waypost: Waypost): void {
+  enableFeature(waypost, 'peerExchange', open)
+}

@@ -1,0 +1,243 @@
+// `waypost/experimental/react`: the hooks for agreements, games and mail histories.
+
+'use client'
+
+import { useContext, useEffect } from 'react'
+import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
+import {
+  type ChannelName,
+  type DeclaredMessage,
+  type DeclaredPresence,
+  type Fields,
+  loadCode,
+  logToConsole,
+  type NameArgument,
+  type Room,
+} from '../../core/index.ts'
+import type { Game, GameMove, GameOptions, GamePublishOptions } from '../games/index.ts'
+import type {
+  HistoryMessage,
+  MailHistory,
+  MailHistoryOptions,
+  SchemaInput,
+} from '../mail-history/index.ts'
+import { ClientContext, useClient } from '../../features/react/provider.ts'
+import { useFeatureHandle, waitUntilReady } from '../../features/react/use-handle.ts'
+import { useLatest, useSelected, useValue } from '../../features/react/values.ts'
+
+// ---- agreements ---------------------------------------------------------------------------------
+
+/**
+ * Opens the agreement of a room, or with a client that of the network, while the component is
+ * mounted. It is undefined until it is open, and a refusal is thrown. The component re-renders when
+ * its state or members change. Read its decisions with `useValue`.
+ *
+ * @example
+ * const agreement = useAgreement<string>(room)
+ * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
+ */
+export function useAgreement<Value = unknown>(
+  scope: Parameters<typeof openAgreement>[0] | undefined,
+  options: AgreementOptions<Value> = {},
+): Agreement<Value> | undefined {
+  const waypost = useContext(ClientContext)
+  const { approve } = options
+  const latestApprove = useLatest(approve)
+
+  const request = scope && {
+    parent: scope,
+    key: 'agreement',
+    isExclusive: true, // Each component has its own say through `approve`.
+    waypost,
+    async open(signal: AbortSignal) {
+      const code = await loadCode(() => import('../agreement/index.ts'))
+      await waitUntilReady(scope, signal)
+
+      const callLatest: typeof approve = (...args) =>
+        (latestApprove.current ?? approve)?.(...args) ?? false
+      return code.openAgreement(scope, { ...options, ...(approve && { approve: callLatest }) })
+    },
+  }
+
+  const agreement = useFeatureHandle(request)
+  useValue(agreement, 'decision', ({ members, canVote }) => [members, canVote])
+
+  return agreement
+}
+
+// ---- games --------------------------------------------------------------------------------------
+
+// Unlike other hooks, `useGame` closes nothing when its component unmounts. The tab may be the
+// room's host, and must then go on running the others' moves. So a room has one game, until it
+// closes.
+
+/** The options of `joinGame`, except that the document of `publish` may not be open yet. */
+type UseGameOptions<State, Moves, Presence extends object> = Omit<
+  GameOptions<State, Moves, Presence>,
+  'publish' | 'signal'
+> & {
+  readonly publish?:
+    | (Omit<GamePublishOptions<NoInfer<State>>, 'document'> & {
+        readonly document: GamePublishOptions<State>['document'] | undefined
+      })
+    | undefined
+}
+
+type AnyMoves = Record<string, GameMove<object, Fields>>
+type AnyOptions = GameOptions<object, AnyMoves, Fields>
+type AnyGame = Game<object, AnyMoves, Fields>
+
+const games = /* @__PURE__ */ new WeakMap<object, Promise<AnyGame>>()
+
+/** Components share the attempt, so none of them may abort it. One that fails is forgotten. */
+async function joinOnce(room: Room<Fields>, options: AnyOptions, signal: AbortSignal) {
+  const { joinGame } = await loadCode(() => import('../games/index.ts'))
+  await waitUntilReady(room, signal)
+
+  let joining = games.get(room)
+  if (joining === undefined) {
+    joining = joinGame<object, AnyMoves, Fields>(room, options)
+    joining.catch(() => games.delete(room))
+    games.set(room, joining)
+  }
+
+  return { game: await joining, close: async () => {} }
+}
+
+/**
+ * Joins the room's game, and re-renders when its `state` or `seats` change. It is undefined until
+ * it is up to date, and a refusal is thrown. The game lasts until
+ * the room closes, and keeps the options that it was first joined with, except that `publish`
+ * follows its `document` and `name`. While that document is undefined, the game runs, and it
+ * publishes once the document is there. See `joinGame`.
+ *
+ * @example
+ * const game = useGame(room, {
+ *   initial: () => ({ total: 0 }),
+ *   moves: { add: (state, amount: number) => (state.total += amount) },
+ * })
+ * const add = () => game?.move('add', 1)
+ */
+export function useGame<
+  State extends object,
+  Moves extends Record<string, GameMove<State, Presence>>,
+  Presence extends object = DeclaredPresence,
+>(
+  room: Room<Presence> | undefined,
+  options: UseGameOptions<State, Moves, Presence>,
+): Game<State, Moves, Presence> | undefined
+export function useGame(
+  room: Room<Fields> | undefined,
+  { publish, ...rules }: UseGameOptions<object, AnyMoves, Fields>,
+): unknown {
+  const target = publish?.document && { ...publish, document: publish.document }
+  const options = target ? { ...rules, publish: target } : rules
+  const game = useFeatureHandle(
+    room && { parent: room, key: 'game', open: (signal) => joinOnce(room, options, signal) },
+  )?.game
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `target` and its `select` are new in each render
+  useEffect(() => {
+    if (target === undefined || game === undefined || room?.state === 'closed') {
+      return
+    }
+
+    try {
+      game.setPublish(target)
+    } catch (error) {
+      // Like other failures to publish, this must not end the game.
+      logToConsole(error)
+    }
+  }, [game, target?.document, target?.name])
+
+  // Selecting these is what makes the component re-render when they change.
+  useValue(game, 'change', ({ state, seats }) => [state, seats])
+
+  return game
+}
+
+// ---- mail histories -----------------------------------------------------------------------------
+
+// The messages have the type that the application has declared for the channel `Name`, or else the
+// type `Content`. `DeclaredMessage` chooses between the two.
+
+/**
+ * Switches mail on, and opens a channel with its history while the component is mounted. It is
+ * undefined until it is open, and a refusal is thrown. The component re-renders when a message is
+ * added or changes its state. See `openMailHistory`, and `useConversation`.
+ *
+ * @example
+ * const history = useMailHistory<string>('dm')
+ * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
+ */
+export function useMailHistory<
+  Content = unknown,
+  Name extends ChannelName = never,
+  Validator = unknown,
+>(
+  name: NameArgument<Name> | null | undefined,
+  options?: MailHistoryOptions<DeclaredMessage<Name, Content>, Validator>,
+):
+  | MailHistory<
+      DeclaredMessage<Name, Content>,
+      SchemaInput<Validator, DeclaredMessage<Name, Content>>
+    >
+  | undefined {
+  const waypost = useClient('useMailHistory')
+  const open = async (signal: AbortSignal) => {
+    const [{ openMail }, { openMailHistory }] = await Promise.all([
+      loadCode(() => import('../../mail/index.ts')),
+      loadCode(() => import('../mail-history/index.ts')),
+    ])
+
+    openMail(waypost)
+    await waitUntilReady(waypost, signal)
+    return openMailHistory<Content, Name, Validator>(waypost, name as NameArgument<Name>, options)
+  }
+
+  const request = { parent: waypost, key: JSON.stringify(['history', name]), waypost, open }
+  const history = useFeatureHandle(name === undefined || name === null ? undefined : request)
+  useValue(history, 'change', ({ state, error, messages }) => [state, error, messages])
+
+  return history
+}
+
+/** This is a constant, so that the hook returns the same object in each render. */
+const NO_MESSAGES: never[] = []
+
+/**
+ * Returns the messages that were exchanged with one user, oldest first. They are marked as read
+ * while the component is mounted and the page is visible. The list is empty while `history` or
+ * `userId` is undefined.
+ *
+ * @example
+ * const history = useMailHistory<string>('dm')
+ * const lines = useConversation(history, 'bob').map(({ content }) => content)
+ */
+export function useConversation<Content>(
+  history: Pick<MailHistory<Content>, 'conversation' | 'markRead' | 'on'> | undefined,
+  userId: string | undefined,
+): readonly HistoryMessage<Content>[] {
+  const messages = useSelected(userId === undefined ? undefined : history, {
+    watch: (source, onChange) => [source.on('change', onChange)],
+    select: (source) => source.conversation(userId),
+  })
+
+  useEffect(() => {
+    if (messages === undefined) {
+      return
+    }
+
+    const markReadIfVisible = () => {
+      if (!globalThis.document?.hidden) {
+        history?.markRead(userId)
+      }
+    }
+
+    markReadIfVisible()
+    globalThis.document?.addEventListener('visibilitychange', markReadIfVisible)
+    return () => globalThis.document?.removeEventListener('visibilitychange', markReadIfVisible)
+  }, [history, userId, messages])
+
+  return messages ?? NO_MESSAGES
+}

@@ -1,0 +1,580 @@
+// A document as the application has it, from the first `openDocument()` until its last handle has
+// closed. It has its local document at once, and brings that up to date in three steps:
+//
+// 1. If the client is still starting, we load this device's copy by ourselves.
+// 2. Once the client is ready, we find the document's keys, and start its replica. That loads the
+//    copy if we have not. Temporary failures are retried.
+// 3. If this device does not know yet that we are a member, we wait for the edge to admit us.
+//
+// The document is *ready* when it has its content, from this device or from the edge.
+//
+// A Y.Doc cannot refuse an edit, so a document closes in two stages:
+//
+// 1. It stops syncing, for example because the user's login has ended, and the handles' `state`
+//    becomes `closed`. An editor is usually still attached, so edits are still saved on the device.
+// 2. The resource ends, normally when the application has called `close()` on the last handle.
+//    Nothing is saved after that, and a later edit is reported as an uncaught error.
+
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { isUnguessable } from '../../../protocol/core/crypto/passphrase-key.ts'
+import { problemError } from '../../../protocol/features/documents/problems.ts'
+import { Listeners, loadCode, oncePer, type Resource, type Waypost } from '../../core/index.ts'
+import {
+  delayClientUntil,
+  delayClose,
+  type EarlyStorage,
+  getClientHandle,
+  getOpenHandle,
+  ignoreStorageFailure,
+  keepTrying,
+  openEarlyStorage,
+  withDownloadTimeout,
+} from '../../core/internals.ts'
+import type { PrivateDocumentEvents, Role } from './api.ts'
+import type { DocumentTarget } from './document-url.ts'
+import { LocalDocument, openDocumentChannel, reportUncaught } from './local-document.ts'
+import type { MemberList } from './members/member-list.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import { DocumentPresence } from './peers/presence.ts'
+import type { Replica } from './replica.ts'
+import { derivePasswordSeed, toShortcutKey } from './storage/keys.ts'
+import { type DocumentStore, readStoredContent } from './storage/stored-copy.ts'
+import type { Doc } from './yjs.ts'
+
+/** How long closing waits for the replica, if nothing else can save the edits. */
+const CLOSE_WAIT_MS = 10_000
+
+/** How long it then waits for a replica that is loading. That is slower only if storage hangs. */
+const LOADING_WAIT_MS = 1_000
+
+/** The options of a document, checked and with their defaults. */
+export interface DocumentSettings {
+  /** The application's own Y.Doc. */
+  readonly doc: Doc | undefined
+
+  readonly initial: ((doc: Doc) => void) | undefined
+
+  /** The option `version`. It has another name, because the ACL has versions too. */
+  readonly schema: number
+
+  readonly listed: boolean
+
+  /** Set for a private document. */
+  loadMemberList?(): Promise<{ readonly MemberList: typeof MemberList }>
+}
+
+/** What the application's calls need. It exists once we are admitted. */
+export interface Engine {
+  readonly documents: OpenDocuments
+  readonly replica: Replica
+
+  /** Undefined for a room's document. */
+  readonly members: MemberList | undefined
+}
+
+/** Time for a page to show its stored documents, with which a download would compete. */
+const PRELOAD_DELAY_MS = 500
+
+/**
+ * Returns a loader of code, which a page also runs by itself soon after it has started. The site
+ * may be unreachable by the time of the application's first call.
+ */
+export function preload<Code>(download: () => Promise<Code>): () => Promise<Code> {
+  const load = () => withDownloadTimeout(loadCode(download))
+
+  // After a failure, the first call tries again, and reports the error.
+  if (typeof location !== 'undefined') {
+    setTimeout(() => load().catch(() => {}), PRELOAD_DELAY_MS)
+  }
+
+  return load
+}
+
+// Without the annotation, a Worker that imports only `hostMap` would contain the whole client.
+const loadEngine = /* @__PURE__ */ preload(() => import('./open-documents.ts'))
+
+/**
+ * A client's documents, until they have closed without losing edits, or the application has been
+ * told of that. The `close()` of a document's handle normally does so, and otherwise the client's.
+ */
+export const getApplicationDocuments = oncePer((waypost: Waypost) => {
+  const documents = new Set<ApplicationDocument>()
+
+  const closeAll = async () => {
+    await Promise.all([...documents].map(({ resource }) => resource.end(waypost.error)))
+    const [loss] = [...documents].flatMap((document) => document.takeLoss() ?? [])
+
+    // We can reject the application's own call. Otherwise nobody is there to catch the error.
+    if (loss !== undefined && waypost.error === undefined) {
+      throw loss
+    }
+
+    // A sign-out without a `reason` is voluntary, so the user has agreed to give up unsent work.
+    const isAgreed = waypost.error?.code === 'signed-out' && waypost.error.reason === undefined
+    if (loss !== undefined && !isAgreed) {
+      reportUncaught(loss)
+    }
+  }
+
+  getClientHandle(waypost, 'openDocument').hasEditsInMemory = () =>
+    [...documents].some(({ local, resource }) => {
+      return !resource.closed.aborted && local.hasUnsentEdits && !local.copy.isStored
+    })
+
+  waypost.signal.addEventListener('abort', () => delayClose(waypost, closeAll()))
+  return documents
+})
+
+/** The document that most recently used each Y.Doc, which the application may reuse. */
+const documentsByDoc = new WeakMap<Doc, ApplicationDocument>()
+
+export class ApplicationDocument {
+  readonly target: DocumentTarget
+  readonly resource: Resource<PrivateDocumentEvents>
+  readonly local: LocalDocument
+  readonly presence = new DocumentPresence()
+
+  /** `status` also fires after the first stage of closing, unlike the resource's events. */
+  readonly events = new Listeners<{ status(): void }>('document', ['status'])
+
+  /** These are set by the second and the third step. */
+  replica: Replica | undefined
+  engine: Engine | undefined
+
+  /** Resolves after the second step, to the function that takes the third. */
+  readonly whenStarted: Promise<() => Promise<Engine>>
+
+  /** Rejects if we end before we are admitted. */
+  readonly whenAdmitted: Promise<Engine>
+
+  readonly #waypost: Waypost
+  readonly #settings: DocumentSettings
+
+  /** Ends the three steps. That may be later than the resource's end, for the sake of edits. */
+  readonly #givingUp = new AbortController()
+
+  /** Open from the first step until the client's storage has taken its place. */
+  #earlyStorage: EarlyStorage | undefined
+
+  /** Why the latest attempt to start the client or the replica has failed. */
+  #failure: WaypostError | undefined
+
+  /** Resolved while the edge is needed for the document's key, and cannot be reached. */
+  #keyMissing = Promise.withResolvers<void>()
+
+  #loss: WaypostError | undefined
+  #isRoomOffline = false
+  #reported: readonly unknown[]
+
+  constructor(
+    waypost: Waypost,
+    target: DocumentTarget,
+    settings: DocumentSettings,
+    resource: Resource<PrivateDocumentEvents>,
+    predecessor: Promise<unknown> | undefined,
+  ) {
+    this.target = target
+    this.resource = resource
+    this.local = new LocalDocument(settings.doc)
+    this.#waypost = waypost
+    this.#settings = settings
+    this.#reported = this.#reportedFields
+
+    const { local } = this
+    local.onChange = this.#update
+    local.doc.once('destroy', () => void resource.end())
+
+    // The application may go on using a Y.Doc of its own, or reopen the document with ours.
+    local.onLostEdit = () => {
+      if (settings.doc === undefined && documentsByDoc.get(local.doc) === this) {
+        const problem = 'an edit was not saved, because its document is closed'
+        reportUncaught(new WaypostError('closed', problem, { cause: resource.error }))
+      }
+    }
+
+    // A document that has stopped syncing still saves its Y.Doc, until another one takes that over.
+    const earlier = documentsByDoc.get(local.doc)
+    const earlierEnd =
+      earlier?.resource.state === 'closed' && earlier.resource.end(earlier.resource.error)
+    documentsByDoc.set(local.doc, this)
+    getApplicationDocuments(waypost).add(this)
+
+    resource.onEnd = (error) => this.#close(error)
+    resource.timeoutError = () => resource.error ?? this.replica?.connectionError
+
+    this.whenStarted = this.#start(
+      predecessor || earlierEnd ? Promise.all([predecessor, earlierEnd]) : undefined,
+    )
+    this.whenAdmitted = this.whenStarted.then((admit) => admit())
+    this.whenAdmitted.catch((error) => resource.end(error))
+  }
+
+  // ---- what the handles show --------------------------------------------------------------------
+
+  /** An editor that follows the role must stop once a failure has ended all saving. */
+  get role(): Role | undefined {
+    const hasFailed = this.resource.closed.aborted && this.resource.error !== undefined
+    return hasFailed ? undefined : (this.replica?.status ?? this.local).role
+  }
+
+  /** True if an editor may be attached, whose edits must be saved after syncing has stopped. */
+  get isInUse(): boolean {
+    return this.resource.isReady || this.local.ownWorkSaved !== 'edge'
+  }
+
+  /** A room's document is online only while its room is. */
+  setRoomOffline(isOffline: boolean): void {
+    this.#isRoomOffline = isOffline
+    this.#update()
+  }
+
+  /** Passes the state on to the handles. Call it whenever anything may have changed. */
+  readonly #update = (): void => {
+    const { resource, local } = this
+    const status = this.engine?.replica.status
+    const error = this.#findError()
+
+    // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
+    // second stage of closing, as we do if the application has never used the document.
+    if (local.isDiscarded || status?.hasEnded) {
+      const maySaveEdits = this.isInUse && !local.copy.isFrozen && error?.code !== 'discarded'
+      if (maySaveEdits) {
+        resource.setState('closed', error)
+      } else {
+        void resource.end(error)
+      }
+    } else if (
+      resource.isReady ||
+      (status ? status.isSynced || local.hadContent : this.#earlyStorage)
+    ) {
+      resource.setState(
+        status?.isSynced && !this.#isRoomOffline ? 'online' : 'offline',
+        error,
+        true,
+      )
+    } else {
+      resource.setState('loading', error)
+    }
+
+    const before = this.#reported
+    this.#reported = this.#reportedFields
+    if (this.#reported.some((value, index) => value !== before[index])) {
+      this.events.emit('status')
+    }
+  }
+
+  get #reportedFields(): readonly unknown[] {
+    const { error } = this.resource
+    return [this.role, this.local.ownWorkSaved, error?.code, error?.attachmentId]
+  }
+
+  /** Keeps the current error if the new one says the same, so that retries cause no events. */
+  #findError(): WaypostError | undefined {
+    const current = this.resource.error
+    const error = this.replica ? this.#findReplicaError(this.replica) : this.#findLocalError()
+
+    return error?.message === current?.message ? current : error
+  }
+
+  #findReplicaError({ status, error, connectionError }: Replica): WaypostError | undefined {
+    if (this.resource.isReady || (this.engine && (this.local.hadContent || status.hasEnded))) {
+      return error
+    }
+
+    // If the edge knows none of our keys, waiting for admission ends with a better error.
+    const isUnknown = status.problem === 'refused' && status.refusal === undefined
+    return (isUnknown ? undefined : error) ?? (status.lossCount > 0 ? connectionError : undefined)
+  }
+
+  #findLocalError(): WaypostError | undefined {
+    const { isDiscarded, copy, role, hasDiverged } = this.local
+    if (isDiscarded) {
+      return problemError('discarded')
+    }
+    if (copy.failure !== undefined) {
+      return problemError('storage-failed', copy.failure)
+    }
+    if (role === 'read' && hasDiverged) {
+      return problemError('read-only')
+    }
+
+    return this.#earlyStorage ? undefined : this.#failure
+  }
+
+  // ---- starting ---------------------------------------------------------------------------------
+
+  async #start(predecessor: Promise<unknown> | undefined): Promise<() => Promise<Engine>> {
+    const { local, resource } = this
+    const { signal } = this.#givingUp
+    const waypost = this.#waypost
+
+    const clientReady = this.#followClient(signal)
+    clientReady.catch(() => {}) // It is awaited below, unless we have ended by then.
+
+    if (predecessor !== undefined) {
+      await predecessor
+    }
+
+    // The application's own Y.Doc must not get the content of a user who turns out to be another.
+    if (this.#settings.doc === undefined) {
+      await this.#loadEarly()
+    }
+
+    await clientReady
+    if (this.#earlyStorage !== undefined && this.#earlyStorage.identityId !== waypost.id) {
+      throw new WaypostError('identity-conflict', 'the document was opened for another identity', {
+        reason: 'identity-replaced',
+        hint: 'Another user has logged in, or this one has a new identity. Open the document again.',
+      })
+    }
+
+    const { documents, memberCode, found } = await this.#findKey(signal)
+
+    if (local.copy.id !== undefined && local.copy.id !== toBase64url(found.access.id)) {
+      throw new WaypostError('identity-conflict', 'this name now belongs to another document', {
+        reason: 'identity-replaced',
+        hint: 'Open it again, and pass this `doc` to keep the content.',
+      })
+    }
+
+    const { replica, admit } = await documents.open(found, this.#settings, local, this.presence)
+    this.replica = replica
+    replica.events.add('status', () => {
+      this.engine?.members?.followStatus()
+      this.#update()
+    })
+    void local.copy.commit().then(() => this.#earlyStorage?.close())
+    this.#forgetRecoveredLosses()
+
+    return async () => {
+      this.#update()
+      await admit(resource.closed)
+
+      const onMembers = () => resource.emit('members', members?.list() ?? [])
+      const members =
+        memberCode && new memberCode.MemberList(documents, replica, found.origin.name, onMembers)
+      this.engine = { documents, replica, members }
+
+      this.#update()
+      if (members !== undefined) {
+        onMembers()
+      }
+
+      return this.engine
+    }
+  }
+
+  /** Loads the code, and finds the document's id and key. Temporary failures are retried. */
+  async #findKey(signal: AbortSignal) {
+    let hasCode = false
+
+    const find = async () => {
+      const [engineCode, memberCode] = await Promise.all([
+        loadEngine(),
+        this.#settings.loadMemberList?.(),
+      ])
+      hasCode = true
+
+      const documents = engineCode.getOpenDocuments(this.#waypost)
+      return { documents, memberCode, found: await documents.find(this.target) }
+    }
+
+    const onFailure = (error: WaypostError) => {
+      this.#showFailure(error)
+      if (hasCode) {
+        this.#keyMissing.resolve()
+      }
+    }
+
+    const result = await orAborted(keepTrying(find, signal, onFailure), signal)
+    this.#keyMissing = Promise.withResolvers()
+
+    return result
+  }
+
+  /**
+   * Resolves once we have all the unsent work that this device has stored. A device that cannot get
+   * the document's key has stored none, so its only edits are those in memory.
+   */
+  whenUnsentWorkIsLoaded(): Promise<unknown> {
+    const isLoaded = this.local.copy.id !== undefined
+    return isLoaded ? this.whenStarted : Promise.race([this.whenStarted, this.#keyMissing.promise])
+  }
+
+  /** Resolves when the client is ready. Until then, we fail and close when it does. */
+  #followClient(signal: AbortSignal): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+
+    getOpenHandle(this.#waypost, 'openDocument').follow(signal, ({ state, error, isReady }) => {
+      if (state === 'closed') {
+        void this.resource.end(error)
+        reject(this.#waypost.signal.reason)
+      } else if (isReady) {
+        resolve()
+      } else {
+        this.#showFailure(error)
+      }
+    })
+
+    return orAborted(promise, signal)
+  }
+
+  #showFailure(error: WaypostError | undefined): void {
+    this.#failure = error
+    this.#update()
+  }
+
+  /**
+   * Shows the stored copy if this device has all of it, and we were a member at its last sync.
+   * After a failure of the storage we leave that to the client, which then repairs or reports it.
+   */
+  async #loadEarly(): Promise<void> {
+    const { target, local } = this
+    const opening = openEarlyStorage(this.#waypost, 'documents')
+    const reading = opening.then((early) => early && this.#read(early)).catch(ignoreStorageFailure)
+
+    // Starting the client blocks the page's thread, so a quick read goes first. The read is slow
+    // only with a guessable password, whose key must be derived again on every page load.
+    if (target.password === undefined || isUnguessable(target.password)) {
+      delayClientUntil(this.#waypost, reading)
+    }
+
+    const [early, stored] = await Promise.all([opening, reading])
+    const { role, isComplete } = stored?.content ?? {}
+    if (early === undefined || stored === undefined || !isComplete || !role || role === 'none') {
+      return void early?.close()
+    }
+
+    // With logins we wait for the server, and meanwhile another tab may discard what we have read.
+    let isOutdated = false
+    const channel = openDocumentChannel(stored.store, stored.content.id)
+    channel?.addEventListener('message', () => {
+      isOutdated = true
+    })
+
+    const isAllowed = await early.isAllowed.finally(() => channel?.close())
+    if (!isAllowed || isOutdated || this.#givingUp.signal.aborted) {
+      return void early.close()
+    }
+
+    this.#earlyStorage = early
+    void early.ended.then((error) => this.resource.end(error))
+
+    local.role = role
+    local.load(stored.store, stored.content)
+    this.#update()
+  }
+
+  async #read({ storage, storageOf, suite, identityId, network }: EarlyStorage) {
+    const seed = await derivePasswordSeed(this.#waypost, network, this.target)
+    const id = await storage.get(await toShortcutKey(suite.hash, identityId, this.target, seed))
+
+    const store: DocumentStore = {
+      identityId,
+      network,
+      storage,
+      files: storageOf('attachments'),
+      isPersistent: true,
+      isEvicted: () => this.resource.error?.reason === 'storage-evicted',
+      commit: storage.commit,
+    }
+
+    return id && { store, content: await readStoredContent(store, new TextDecoder().decode(id)) }
+  }
+
+  // ---- closing ----------------------------------------------------------------------------------
+
+  async #close(error: WaypostError | undefined): Promise<void> {
+    const { local, resource } = this
+    const started = Promise.allSettled([this.whenStarted])
+
+    // Only a replica can save these edits. It can start even while the client is closing.
+    const needsReplica = local.hasEditsAtRisk && error === undefined && !resource.client?.isIdle
+    if (this.replica === undefined && needsReplica) {
+      await withDeadline(started, CLOSE_WAIT_MS, () => {})
+    }
+
+    this.#givingUp.abort(resource.closed.reason)
+    if (this.replica === undefined) {
+      await withDeadline(
+        started,
+        LOADING_WAIT_MS,
+        () => void started.then(() => this.replica?.close()),
+      )
+    }
+
+    await this.replica?.close()
+
+    // If the device's storage hangs, `saved` stays `memory`.
+    const stored = local.close().then(() => this.#earlyStorage?.close())
+    await withDeadline(stored, this.replica ? LOADING_WAIT_MS : CLOSE_WAIT_MS, () => {})
+
+    if (this.replica === undefined && local.hasUnsentEdits && local.copy.isStored) {
+      void this.#sendInBackground()
+    }
+
+    // A Y.Doc that had diverged before it was passed to us has lost nothing here.
+    const wasRefusedAsDiverged = this.replica === undefined && error?.code === 'discarded'
+    if (local.hasEditsAtRisk && !wasRefusedAsDiverged) {
+      this.#loss = this.#describeLoss(error)
+    } else {
+      getApplicationDocuments(this.#waypost).delete(this)
+    }
+  }
+
+  /** If the client closes or the code fails, the edits wait on the device for the next page. */
+  async #sendInBackground(): Promise<void> {
+    const waypost = this.#waypost
+    const handle = getClientHandle(waypost, 'openDocument')
+
+    try {
+      await this.#followClient(waypost.signal)
+      const { getOpenDocuments } = await loadEngine()
+      getOpenDocuments(waypost).syncInBackground({ hasUnsentWork: true })
+    } catch (error) {
+      // We have no feature host to report to, because that is part of the code which may be
+      // missing. A client that has closed ignores the report.
+      handle.client?.parts.failures.reporter('documents: syncing in the background')(error)
+    }
+  }
+
+  #describeLoss(closedBy: WaypostError | undefined): WaypostError {
+    const replica = this.replica
+    const isEvicted = this.local.copy.store?.isEvicted()
+    const cause =
+      replica && !isEvicted
+        ? (replica.error ?? replica.connectionError)
+        : (closedBy ?? this.#findLocalError())
+
+    const reason = cause?.message ?? 'the edge did not confirm them in time'
+    return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
+      cause,
+      hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
+    })
+  }
+
+  /** Returns the error for the edits that closing has lost, the first time that it is called. */
+  takeLoss(): WaypostError | undefined {
+    const isUnreported =
+      this.#loss !== undefined && getApplicationDocuments(this.#waypost).delete(this)
+    return isUnreported ? this.#loss : undefined
+  }
+
+  /**
+   * A temporary identity's storage lives in memory, so edits that were unsent when this document
+   * last closed counted as lost. We have just loaded them again, so they can still be sent.
+   */
+  #forgetRecoveredLosses(): void {
+    const { copy, hasUnsentEdits } = this.local
+
+    if (hasUnsentEdits && !copy.store?.isPersistent) {
+      for (const other of getApplicationDocuments(this.#waypost)) {
+        if (other.local.copy.id === copy.id) {
+          other.takeLoss()
+        }
+      }
+    }
+  }
+}

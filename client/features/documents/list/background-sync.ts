@@ -1,0 +1,279 @@
+// Syncs the documents that the application does not have open.
+// protocol/features/documents/background-sync.ts decides when a round runs, and which documents of the
+// catalogue it takes. A round uploads their unsent edits, and a refresh also downloads some that
+// others may have changed.
+//
+// The background sync chooses documents by their *check date*, the time when the edge last answered
+// this device about them. A successful sync records it by itself. We record it for a document that
+// the edge refuses for good, or the background sync would choose that document every time.
+
+import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import {
+  type BackgroundInput,
+  BackgroundSchedule,
+  type ClosedDocument,
+  planRound,
+  type RoundOutcome,
+} from '../../../../protocol/features/documents/background-sync.ts'
+import { wallClockMs } from '../../../core/index.ts'
+import {
+  getEdges,
+  leaseClockMs as clockIncludingSleepMs,
+  withTabLock,
+} from '../../../core/internals.ts'
+import { type DocumentAccess, deriveMemberAccess, findRoomAccess } from '../access.ts'
+import { parseId } from '../document-url.ts'
+import type { OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
+import { FOLDERS } from '../storage/keys.ts'
+import { runSync, syncCatalogue } from './catalogue.ts'
+import type { CatalogueItem, DocumentOrigin } from './notes.ts'
+
+/** Timers stand still while the device sleeps, so we look at the clock at least this often. */
+const TIMER_MAX_MS = 300_000
+
+const SYNC_TIMEOUT_MS = 60_000
+
+interface RoundOptions {
+  /** True to also check a few copies that are not known to be outdated, for others' changes. */
+  readonly isRefresh: boolean
+}
+
+/** Any result but `done` means that the document should be retried soon. */
+type SyncResult = 'done' | 'failed' | 'storage-failed'
+
+export class BackgroundSync {
+  readonly #documents: OpenDocuments
+  readonly #schedule = new BackgroundSchedule()
+  #timer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(documents: OpenDocuments) {
+    const { host } = documents
+    this.#documents = documents
+
+    // This device stores its changes to the catalogue as `notes`, which the next round applies.
+    documents.notes.onStored(() => this.dispatch({ kind: 'catalogueChanged' }))
+    getEdges(host).on('online', (isOnline, hadFailed) => {
+      if (isOnline && hadFailed) {
+        this.dispatch({ kind: 'online' })
+      }
+    })
+
+    host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
+  }
+
+  /**
+   * Passes an input to the schedule, starts the round that it asks for, and sets the next timer.
+   */
+  dispatch(input: BackgroundInput): void {
+    if (this.#documents.host.signal.aborted) {
+      return
+    }
+
+    const nowMs = clockIncludingSleepMs()
+    for (const round of this.#schedule.receive(input, nowMs)) {
+      void this.runRound(round).then((outcome) => this.dispatch({ kind: 'roundEnded', outcome }))
+    }
+
+    clearTimeout(this.#timer)
+
+    const { wakeAtMs } = this.#schedule
+    if (wakeAtMs !== undefined) {
+      const delayMs = Math.min(Math.max(0, wakeAtMs - nowMs), TIMER_MAX_MS)
+      this.#timer = setTimeout(() => this.dispatch({ kind: 'wake' }), delayMs)
+      // The timer must not keep a Node process alive.
+      ;(this.#timer as { unref?: () => void }).unref?.()
+    }
+  }
+
+  /** Signing out runs a round outside the schedule. A lock makes it wait for a running one. */
+  async runRound(round: RoundOptions): Promise<RoundOutcome> {
+    try {
+      return await syncClosedDocuments(this.#documents, round)
+    } catch (error) {
+      this.#documents.host.report.failure('syncing in the background')(error)
+      return error instanceof WaypostError && error.code === 'not-allowed' ? 'refused' : 'failed'
+    }
+  }
+}
+
+// ---- a round ------------------------------------------------------------------------------------
+
+/** Runs one round, in one tab at a time. Rejects if the edge refuses this client. */
+export function syncClosedDocuments(
+  documents: OpenDocuments,
+  options: RoundOptions,
+): Promise<RoundOutcome> {
+  // A round may go on after it has lost the lock, which only avoids duplicate work.
+  const { host } = documents
+  return withTabLock(host, 'sync', host.signal, () => planAndSync(documents, options))
+}
+
+async function planAndSync(
+  documents: OpenDocuments,
+  { isRefresh }: RoundOptions,
+): Promise<RoundOutcome> {
+  const { items, status, hasEdgeAnswered } = await syncCatalogue(documents, SYNC_TIMEOUT_MS)
+  if (status.error?.code === 'not-allowed') {
+    throw status.error
+  }
+
+  if (!hasEdgeAnswered) {
+    return 'failed'
+  }
+
+  const strandedIds = await documents.findStrandedWork()
+  const candidates = await describeCandidates(documents, items, strandedIds)
+  const options = { dateMs: wallClockMs(), isRefresh, isDataSaverOn: isDataSaverOn() }
+  const { ids, hasBacklog } = planRound(candidates, options)
+
+  const uploadIds = ids.filter((id) => strandedIds.has(id))
+  const downloadIds = ids.filter((id) => !strandedIds.has(id))
+  let hasFailed = false
+
+  for (const id of [...uploadIds, ...downloadIds]) {
+    documents.host.signal.throwIfAborted()
+    const isDownload = !strandedIds.has(id)
+
+    // The user has opened the document since we planned the round, so it syncs by itself.
+    if (isDownload && documents.isOpen(id)) {
+      continue
+    }
+
+    // If storage has failed, further downloads could not be stored either.
+    const result = await syncListedDocument(documents, id, items.get(id))
+    if (isDownload && result === 'storage-failed') {
+      return 'failed'
+    }
+
+    hasFailed ||= result !== 'done'
+  }
+
+  if (hasFailed) {
+    return 'failed'
+  }
+
+  return hasBacklog ? 'backlog' : 'done'
+}
+
+/** Collects what `planRound` needs to know about each document that it may choose. */
+async function describeCandidates(
+  documents: OpenDocuments,
+  items: ReadonlyMap<string, CatalogueItem>,
+  strandedIds: ReadonlySet<string>,
+): Promise<ClosedDocument[]> {
+  const checkDates = await documents.listCheckDates()
+
+  // A document that somebody has shared is never downloaded before the user opens it.
+  return [...items]
+    .filter(([, item]) => !item.isUnopened)
+    .filter(([id]) => strandedIds.has(id) || !documents.isOpen(id))
+    .map(([id, { openedAtMs, days: daysOpened, isDeleted }]) => ({
+      id,
+      openedAtMs,
+      days: daysOpened,
+      checkedAtMs: checkDates.get(id),
+      hasUnsentEdits: strandedIds.has(id),
+      isReportedDeleted: isDeleted === true,
+    }))
+}
+
+function isDataSaverOn(): boolean {
+  const { connection } = (globalThis.navigator ?? {}) as { connection?: { saveData?: boolean } }
+  return connection?.saveData === true
+}
+
+// ---- one document -------------------------------------------------------------------------------
+
+/** Never rejects. `item` is the document's entry in the user's list. */
+async function syncListedDocument(
+  documents: OpenDocuments,
+  id: string,
+  item: Partial<CatalogueItem> = {},
+): Promise<SyncResult> {
+  try {
+    const access = await deriveAccess(documents, id, item)
+    if (access === undefined) {
+      return await giveUp(documents, id)
+    }
+    const replica = await documents.load(access, { schema: item.schema })
+    const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
+    const verdict = await runSync(documents, replica, limits, async () => judgeSync(replica))
+
+    if (replica.local.copy.failure !== undefined) {
+      return 'storage-failed'
+    }
+    if (verdict === 'deleted') {
+      // Learning of the deletion has started the erasure of this device's copy.
+      await documents.erasing
+      return 'done'
+    }
+
+    return verdict === 'give-up' ? await giveUp(documents, id) : verdict
+  } catch (error) {
+    documents.host.report.failure('syncing in the background')(error)
+    return 'failed'
+  }
+}
+
+/** Resolves to undefined for a room's document to which the user can no longer get a key. */
+async function deriveAccess(
+  documents: OpenDocuments,
+  documentId: string,
+  { seed: passwordSeed, room }: DocumentOrigin,
+): Promise<DocumentAccess | undefined> {
+  const id = parseId(documentId)
+
+  if (room === undefined) {
+    return deriveMemberAccess(documents.host, { id })
+  }
+
+  try {
+    // The room may have another document by now.
+    const access = await findRoomAccess(documents.host, { name: room }, passwordSeed)
+    return equalBytes(access.id, id) ? access : undefined
+  } catch (error) {
+    const { code } = error as WaypostError
+    if (code === 'not-allowed' || code === 'deleted') {
+      return undefined
+    }
+
+    throw error
+  }
+}
+
+function judgeSync({
+  status,
+  hasNothingToUpload,
+}: Replica): 'done' | 'failed' | 'deleted' | 'give-up' {
+  const { isSynced, syncProblem, refusal } = status
+
+  // A file that the edge has refused stays in its queue, so the next regular round tries it again.
+  if (isSynced && hasNothingToUpload) {
+    return 'done'
+  }
+
+  const mayPass =
+    syncProblem === undefined || syncProblem === 'quota' || refusal?.isPermanent === false
+  if (mayPass) {
+    return 'failed'
+  }
+
+  return syncProblem === 'deleted' ? 'deleted' : 'give-up'
+}
+
+/** Records the check date of a document that cannot be synced, so that others get their turn. */
+async function giveUp(
+  { host: { storage, report } }: OpenDocuments,
+  id: string,
+): Promise<SyncResult> {
+  try {
+    await storage.commit(new Map([[FOLDERS.checked + id, encodeCbor([wallClockMs()], 'date')]]))
+    return 'done'
+  } catch (error) {
+    report.failure('syncing in the background')(error)
+    return 'storage-failed'
+  }
+}

@@ -1,0 +1,491 @@
+// The client's end of one connection to a document's log. It turns the socket's frames into
+// requests with answers, verifies and decrypts the entries that arrive, and encrypts and signs
+// those that leave. It decides nothing, and never looks into an update, so the backend uses it too.
+
+import { concat, equalBytes, Writer } from '../../../../protocol/core/base/bytes.ts'
+import { decode, encode, u64 } from '../../../../protocol/core/base/codec.ts'
+import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
+import type { SocketEnd } from '../../../../protocol/core/reconnecting-socket/types.ts'
+import {
+  checkpointBody,
+  encodeLogEntry,
+  isEdit,
+  LOG_START,
+  type LogEntry,
+  type LogPosition,
+  largeEditBody,
+  readBlobName,
+  readLogPosition,
+} from '../../../../protocol/features/documents/entry.ts'
+import {
+  type DocumentFrame,
+  documentFrame,
+  ENTRY_LIST,
+  type LogPage,
+  parseDocumentFrame,
+  READ_SUBPROTOCOL_PREFIX,
+  RESULTS,
+  VERSION_PAGE,
+  type VersionPage,
+} from '../../../../protocol/features/documents/frames.ts'
+import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../../../protocol/features/documents/limits.ts'
+import { type Refusal, SyncFailure } from '../../../../protocol/features/documents/problems.ts'
+import type { Answer, LogRow } from '../../../../protocol/features/documents/sync-types.ts'
+import type { EdgeAccess, FeatureSocket } from '../../../core/index.ts'
+import type { Membership } from '../members/membership.ts'
+
+const PING_INTERVAL_MS = 10_000
+
+/** If the socket ends for one of these reasons, the client tries again later. */
+const TEMPORARY_ENDS: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
+
+/**
+ * How many parts of a blob we request at once. The edge closes a socket that leaves much more than
+ * that unread. It tolerates only the smaller number while many clients download slowly.
+ */
+const PARTS_IN_FLIGHT = { usually: 8, afterInterruption: 2 } as const
+
+export interface LogListener {
+  /** Called for each attempt to connect. Returns its first frame, which is a `read`. */
+  onAttempt(connection: LogConnection): Uint8Array
+
+  /** Gets every frame but the answers to requests. */
+  onFrame(frame: DocumentFrame): void
+
+  /** The socket reconnects by itself, unless it was refused. */
+  onLost(refusal?: Refusal): void
+}
+
+export interface LogSocket {
+  /** Why the socket is not connected, if that is known. */
+  readonly cause: unknown
+  close(): void
+}
+
+/** Opens the socket to a document's log. The first frame travels in the handshake. */
+export function openLogSocket(
+  edge: EdgeAccess,
+  members: Membership,
+  listener: LogListener,
+): LogSocket {
+  const { id, room, tokenScope } = members
+  const query = room === undefined ? '' : `?${new URLSearchParams({ room: room.name })}`
+  let connection: LogConnection | undefined
+
+  const lose = (refusal?: Refusal) => {
+    connection?.close()
+    listener.onLost(refusal)
+  }
+
+  const socket = edge.createSocket({
+    path: `v1/documents/${id}${query}`,
+    scope: tokenScope,
+
+    subprotocols: (_pass, joinSubprotocols) => {
+      connection = new LogConnection(members, socket, connection)
+      const firstFrame = listener.onAttempt(connection)
+
+      return [...joinSubprotocols, READ_SUBPROTOCOL_PREFIX + toBase64url(firstFrame)]
+    },
+
+    onMessage: (bytes) => {
+      const frame = parseDocumentFrame(bytes)
+      if (frame === undefined || !connection?.isOpen) {
+        return
+      }
+
+      // The edge sends no welcome, so any valid frame shows that it has accepted the socket.
+      socket.markAccepted(PING_INTERVAL_MS)
+
+      if (frame.kind === 'result') {
+        connection.receiveAnswer(frame)
+      } else {
+        listener.onFrame(frame)
+      }
+    },
+
+    onLost: () => lose(),
+    onEnd: (error, reason) =>
+      lose({
+        error,
+        isPermanent: !TEMPORARY_ENDS.includes(reason),
+        isBan: reason === 'blacklisted',
+      }),
+  })
+
+  socket.start()
+
+  return {
+    get cause() {
+      return socket.cause
+    },
+    close() {
+      connection?.close()
+      socket.close()
+    },
+  }
+}
+
+interface Response {
+  readonly result: Answer
+  readonly payload: Uint8Array
+}
+
+/** The verified content of a page. */
+export interface PageRows {
+  readonly checkpoint: LogRow | undefined
+  readonly edits: readonly LogRow[]
+
+  /** True if we have made the checkpoint ourselves. */
+  readonly isOwnCheckpoint: boolean
+}
+
+/** A signed entry, with the encrypted content that it names if that is too large for it. */
+export interface Upload {
+  readonly entry: LogEntry
+  readonly blob?: Uint8Array
+}
+
+export class LogConnection {
+  isOpen = true
+
+  /** A number that grows while content arrives. */
+  progress = 0
+
+  readonly #members: Membership
+  readonly #socket: FeatureSocket
+
+  /** The edge answers requests in their order. */
+  readonly #requests: PromiseWithResolvers<Response>[] = []
+
+  /** The content of our last blob, so that we need not download it when its entry comes back. */
+  #ownBlob: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
+
+  /** True once a download has been cut short, on this connection or an earlier one. */
+  #wasDownloadInterrupted: boolean
+
+  constructor(members: Membership, socket: FeatureSocket, previous?: LogConnection) {
+    this.#wasDownloadInterrupted = previous ? previous.#wasDownloadInterrupted : false
+    this.#members = members
+    this.#socket = socket
+  }
+
+  // ---- frames and requests ----------------------------------------------------------------------
+
+  /**
+   * The socket treats a long silence after a frame as a sign that it is dead. With `expectsPage`,
+   * it allows time for a large answer.
+   */
+  send(frame: Uint8Array, expectsPage = false): void {
+    if (this.isOpen) {
+      this.#socket.send(frame, expectsPage ? CHUNK_BYTES : 0)
+    }
+  }
+
+  /** Rejects the requests in flight, and all later ones. */
+  close(): void {
+    this.isOpen = false
+    for (const request of this.#requests.splice(0)) {
+      request.reject(new SyncFailure())
+    }
+  }
+
+  receiveAnswer({ number, payload }: DocumentFrame): void {
+    this.#requests.shift()?.resolve({ result: RESULTS[number], payload })
+  }
+
+  async #request(frame: Uint8Array, expectsPage?: boolean): Promise<Response> {
+    this.#throwIfClosed()
+
+    const request = Promise.withResolvers<Response>()
+    this.#requests.push(request)
+    this.send(frame, expectsPage)
+
+    return request.promise
+  }
+
+  #throwIfClosed(): void {
+    if (!this.isOpen) {
+      throw new SyncFailure()
+    }
+  }
+
+  /** Resolves once everything that the edge had sent before this call has arrived. */
+  roundTrip(): Promise<unknown> {
+    return this.#request(documentFrame('barrier'))
+  }
+
+  // ---- writing ----------------------------------------------------------------------------------
+
+  /** Encrypts, signs and appends an edit. */
+  async appendEdit(update: Uint8Array, schema: number): Promise<Answer> {
+    const members = this.#members
+
+    // A peer can tell us that the keys have changed before the edge sends us the new ones. The edge
+    // would answer `stale` to an edit under the old keys, so we do the same.
+    const sealed = await members.keys?.seal('edit', update)
+    if (sealed === undefined) {
+      return 'stale'
+    }
+    if (sealed.length > BLOB_BYTES_MAX) {
+      return 'too-large'
+    }
+
+    if (sealed.length <= CHUNK_BYTES) {
+      return this.append({ entry: await members.sign('edit', sealed, { schema }) })
+    }
+
+    const body = largeEditBody(await this.#nameBlob(sealed))
+    const entry = await members.sign('largeEdit', body, { schema })
+    this.#ownBlob = { entryHash: entry.hash, update }
+
+    return this.append({ entry, blob: sealed })
+  }
+
+  /** `update` is the log up to `position`. Resolves to undefined if we lack the current keys. */
+  async sealCheckpoint(
+    update: Uint8Array,
+    position: LogPosition,
+    schema: number,
+  ): Promise<Upload | undefined> {
+    const blob = await this.#members.keys?.seal('checkpoint', update)
+    if (blob === undefined) {
+      return undefined
+    }
+
+    const body = checkpointBody(await this.#nameBlob(blob), position)
+    const entry = await this.#members.sign('checkpoint', body, { schema })
+    this.#ownBlob = { entryHash: entry.hash, update }
+
+    return { entry, blob }
+  }
+
+  async #nameBlob(blob: Uint8Array) {
+    return { hash: await this.#members.suite.hash.sha256(blob), length: blob.length }
+  }
+
+  /**
+   * Appends an entry, and uploads its blob if the edge asks for that. A removal needs
+   * `firstUnreadSeq`. Once `isWanted` returns false, the upload ends as `stale`.
+   */
+  async append(
+    { entry, blob }: Upload,
+    { firstUnreadSeq = 0, isWanted = (): boolean => true } = {},
+  ): Promise<Answer> {
+    const request = async (frame: Uint8Array) =>
+      isWanted() ? (await this.#request(frame)).result : 'stale'
+    const appendFrame = documentFrame('append', firstUnreadSeq, encodeLogEntry(entry))
+
+    const result = await request(appendFrame)
+    if (result !== 'needs-blob' || blob === undefined) {
+      return result
+    }
+
+    for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
+      const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
+      const partResult = await request(documentFrame('upload', index, part))
+      if (partResult !== 'ok') {
+        return partResult
+      }
+    }
+
+    return request(appendFrame)
+  }
+
+  async appendRun(run: readonly LogEntry[]): Promise<Answer> {
+    const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
+    return (await this.#request(documentFrame('appendRun', 0, payload))).result
+  }
+
+  // ---- reading ----------------------------------------------------------------------------------
+
+  /**
+   * Verifies and decrypts a page that follows our `rows`, or that replaces them if it is a restart.
+   * Without `decrypts`, all updates are empty.
+   */
+  async openPage(page: LogPage, rows: readonly LogRow[], decrypts = true): Promise<PageRows> {
+    const { signatures, acl } = this.#members
+    const toRow = async (entry: LogEntry, position: LogPosition, previous?: Uint8Array) => {
+      const { hash, signer, schema } = entry
+      const isEmpty = !decrypts || acl.isVoid(entry)
+      const update = isEmpty ? NO_BYTES : await this.#decrypt(entry, position.seq)
+
+      // A digest may be a view of the entry's bytes, which the row must not hold on to.
+      const { seq, digest } = position
+      return { seq, digest: digest.slice(), previous, source: { hash, signer, schema }, update }
+    }
+
+    const checkpointEntry = await this.#verifyCheckpoint(page.checkpoint)
+    const checkpointEnd = checkpointEntry && readLogPosition(checkpointEntry)
+    if (
+      checkpointEnd &&
+      !page.isRestart &&
+      !rows.some((row) => isSamePosition(row, checkpointEnd))
+    ) {
+      throw new SyncFailure('unverified')
+    }
+
+    let position = (page.isRestart ? checkpointEnd : rows.at(-1)) ?? LOG_START
+    if (page.after !== position.seq) {
+      throw new SyncFailure()
+    }
+
+    // We verify the edits while the checkpoint is on its way.
+    const isOwnCheckpoint = checkpointEntry !== undefined && this.#isOwnBlob(checkpointEntry)
+    const [checkpoint, entries] = await Promise.all([
+      checkpointEnd && toRow(checkpointEntry, checkpointEnd),
+      this.#verifyEdits(page.entries),
+    ])
+
+    const edits: LogRow[] = []
+    for (const entry of entries) {
+      const previous = position.digest
+      position = await signatures.positionAfter(position, entry)
+      edits.push(await toRow(entry, position, previous))
+    }
+
+    // The next connection continues from what the caller has now, so it must not add these.
+    this.#throwIfClosed()
+    this.progress += 1
+
+    return { checkpoint, edits, isOwnCheckpoint }
+  }
+
+  /**
+   * Downloads the newest version that the edge had stored by this date. It keeps the edits of
+   * members that have been removed since, because their work was part of that version.
+   */
+  async readVersion(dateMs: number): Promise<{ updates: Uint8Array[]; savedAtMs: number }> {
+    let page = await this.#requestVersionPage(dateMs, 0)
+    let seq = page.after
+    const { checkpoint } = page
+
+    const checkpointEntry = await this.#verifyCheckpoint(checkpoint)
+    const updates = checkpointEntry ? [await this.#decrypt(checkpointEntry, seq)] : []
+
+    while (page.entries.length > 0) {
+      for (const entry of await this.#verifyEdits(page.entries)) {
+        seq += 1
+        updates.push(await this.#decrypt(entry, seq))
+      }
+
+      // Another checkpoint means that the log has been compacted meanwhile.
+      page = await this.#requestVersionPage(dateMs, seq)
+      if (!equalBytes(page.checkpoint, checkpoint)) {
+        throw new SyncFailure()
+      }
+    }
+
+    return { updates, savedAtMs: page.savedAtMs }
+  }
+
+  async #requestVersionPage(dateMs: number, afterSeq: number): Promise<VersionPage> {
+    const frame = documentFrame('readVersion', afterSeq, encode(u64, dateMs))
+    const { result, payload } = await this.#request(frame, true)
+
+    // The edge has no other reason to refuse this request.
+    if (result !== 'ok') {
+      throw new WaypostError('not-allowed', 'only an admin can read earlier versions', {
+        hint: 'Check `document.role` first.',
+      })
+    }
+
+    if (payload.length === 0) {
+      const problem = 'the edge has no version of the document that is so old'
+      throw new WaypostError('not-found', problem, { hint: 'Try a later date.' })
+    }
+
+    return decode(VERSION_PAGE, payload)
+  }
+
+  /** Resolves to undefined if there is no checkpoint. */
+  async #verifyCheckpoint(bytes: Uint8Array): Promise<LogEntry | undefined> {
+    const encoded = bytes.length > 0 ? [bytes] : []
+    const [entry] = await this.#verify(encoded, ({ kind }) => kind === 'checkpoint')
+
+    return entry
+  }
+
+  #verifyEdits(encoded: readonly Uint8Array[]): Promise<LogEntry[]> {
+    return this.#verify(encoded, isEdit)
+  }
+
+  async #verify(encoded: readonly Uint8Array[], isExpected: (entry: LogEntry) => boolean) {
+    const { signatures } = this.#members
+    const entries = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
+
+    if (!entries.every(isExpected) || !(await signatures.verifyLogEntries(entries))) {
+      throw new SyncFailure('unverified')
+    }
+
+    return entries
+  }
+
+  #isOwnBlob({ hash }: LogEntry): boolean {
+    return this.#ownBlob !== undefined && equalBytes(this.#ownBlob.entryHash, hash)
+  }
+
+  /**
+   * Every member treats content that does not decrypt as empty, so that it cannot block the log.
+   */
+  async #decrypt(entry: LogEntry, seq: number): Promise<Uint8Array> {
+    const ownBlob = this.#ownBlob
+    if (ownBlob !== undefined && this.#isOwnBlob(entry)) {
+      this.#ownBlob = undefined
+      return ownBlob.update
+    }
+
+    const { epochs, acl } = this.#members
+    const keys = epochs[acl.epochAt(entry.version)]
+    if (keys === undefined) {
+      throw new SyncFailure('unverified')
+    }
+
+    const sealed = entry.kind === 'edit' ? entry.body : await this.#download(entry, seq)
+    return (await keys.open(isEdit(entry) ? 'edit' : 'checkpoint', sealed)) ?? NO_BYTES
+  }
+
+  async #download(entry: LogEntry, seq: number): Promise<Uint8Array> {
+    const { length, hash } = readBlobName(entry)
+    const kind = entry.kind === 'checkpoint' ? 'downloadCheckpoint' : 'download'
+    const partCount = Math.ceil(Math.min(length, BLOB_BYTES_MAX) / CHUNK_BYTES)
+    const parts: Uint8Array[] = []
+    let nextIndex = 0
+
+    const fetchParts = async () => {
+      for (let index = nextIndex++; index < partCount; index = nextIndex++) {
+        const frame = documentFrame(kind, seq, new Writer().u32(index).done())
+        const { result, payload } = await this.#request(frame, true)
+
+        // A checkpoint has replaced the blob.
+        if (result !== 'ok') {
+          throw new SyncFailure()
+        }
+
+        // The next part may be one that we have requested long ago.
+        this.#socket.expectBytes(CHUNK_BYTES)
+        parts[index] = payload
+        this.progress += 1
+      }
+    }
+
+    const inFlight = PARTS_IN_FLIGHT[this.#wasDownloadInterrupted ? 'afterInterruption' : 'usually']
+    await Promise.all(Array.from({ length: inFlight }, fetchParts)).catch((error) => {
+      this.#wasDownloadInterrupted = true
+      throw error
+    })
+
+    const blob = concat(parts)
+    if (!equalBytes(await this.#members.suite.hash.sha256(blob), hash)) {
+      throw new SyncFailure()
+    }
+
+    return blob
+  }
+}
+
+function isSamePosition(one: LogPosition, other: LogPosition): boolean {
+  return one.seq === other.seq && equalBytes(one.digest, other.digest)
+}

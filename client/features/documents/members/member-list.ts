@@ -1,0 +1,346 @@
+// Implements `document.members` and `delete()` for a private document, by turning the application's
+// calls into changes of the ACL. It also looks up the user behind each member. The code that
+// calls the user directory (sharing.ts) is loaded on demand.
+
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { lazy, SerialQueue, withDeadline } from '../../../../protocol/core/base/promises.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../../protocol/core/identity/peer-id-codec.ts'
+import type { AclSlot } from '../../../../protocol/features/documents/acl-slot.ts'
+import { memberKeys } from '../../../../protocol/features/documents/crypto/member-keys.ts'
+import { type LogEntry, ROLES } from '../../../../protocol/features/documents/entry.ts'
+import type { SyncStatus } from '../../../../protocol/features/documents/sync-types.ts'
+import type { UserRecord } from '../../../../protocol/features/users/directory.ts'
+import { type CallOptions, checkChoice, loadCode } from '../../../core/index.ts'
+import { getExtensions } from '../../../core/internals.ts'
+import type { DocumentMember, DocumentMembers, Role } from '../api.ts'
+import { formatUrl, parseUrl } from '../document-url.ts'
+import type { OpenDocuments } from '../open-documents.ts'
+import type { Replica } from '../replica.ts'
+import type { AclChanges } from './acl-changes.ts'
+
+const INVITATION_SEED_BYTES = 32
+
+/** How long `delete()` waits for the shares to be withdrawn. That goes on in the background. */
+const WITHDRAW_WAIT_MS = 5_000
+
+/** How the application names a member. For `remove`, a string can also be an invite URL. */
+type MemberArgument = { readonly userId: string } | string
+
+const isUser = (who: MemberArgument): who is { readonly userId: string } =>
+  typeof who !== 'string' && typeof who?.userId === 'string'
+
+const isPeer = (who: MemberArgument): who is PeerId => typeof who === 'string' && isPeerId(who)
+
+export class MemberList implements DocumentMembers {
+  readonly #documents: OpenDocuments
+  readonly #replica: Replica
+  readonly #name: string | undefined
+  readonly #onChange: () => void
+  #knownStatus: SyncStatus
+
+  /** The members about whom we have asked the directory since the document was opened. */
+  readonly #lookedUpIds = new Set<string>()
+  /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
+  readonly #lookups = new SerialQueue()
+
+  #userIdsJson = ''
+
+  /** `name` is undefined if the document was opened by its URL. */
+  constructor(
+    documents: OpenDocuments,
+    replica: Replica,
+    name: string | undefined,
+    onChange: () => void,
+  ) {
+    this.#documents = documents
+    this.#replica = replica
+    this.#name = name
+    this.#onChange = onChange
+
+    this.#knownStatus = replica.status
+    this.#identifyMembers()
+  }
+
+  /** Call this whenever the replica's status has changed, and before that can close the handles. */
+  followStatus(): void {
+    const before = this.#knownStatus
+    const { status } = this.#replica
+    const hasNewAcl = status.aclVersion !== before.aclVersion
+    this.#knownStatus = status
+
+    if (hasNewAcl || hasLostAccess(status) !== hasLostAccess(before)) {
+      this.#onChange()
+    }
+    if (hasNewAcl || status.isSynced !== before.isSynced) {
+      this.#identifyMembers()
+    }
+  }
+
+  list(): DocumentMember[] {
+    const { host, members, status } = this.#replica
+
+    // A removed member cannot read the entry that removed it, so its list is out of date.
+    if (hasLostAccess(status)) {
+      return []
+    }
+
+    return members.acl.members.map((slot) => {
+      const id = peerIdText(slot.id)
+      return { id, userId: getExtensions(host).userOfKey?.(id), role: slot.role }
+    })
+  }
+
+  /** Appends the entries that `build` returns, until it has none left. */
+  #change(
+    what: string,
+    build: (changes: AclChanges) => Promise<LogEntry | undefined>,
+    limits?: CallOptions,
+  ): Promise<void> {
+    const replica = this.#replica
+    return replica.changeAcl(what, async () => build(await replica.loadAclChanges()), limits)
+  }
+
+  // ---- adding -----------------------------------------------------------------------------------
+
+  add(who: MemberArgument, role: Role, options?: CallOptions): Promise<void> {
+    return this.#replica.runCall('add', (limits) => this.#add(who, role, limits), options)
+  }
+
+  async #add(who: MemberArgument, role: Role, limits: CallOptions): Promise<void> {
+    checkChoice('add: role', role, ROLES)
+
+    if (isUser(who)) {
+      const sharing = await this.#loadSharing()
+      return this.#addUser(await sharing.findUser(who.userId), role, limits)
+    }
+
+    if (!isPeer(who)) {
+      throw new TypeError('add: expected { userId } or a peer id')
+    }
+
+    // If the peer id is a user's current identity, we add that user. Any other peer must be a
+    // member already.
+    if (this.#hasLogins) {
+      const sharing = await this.#loadSharing()
+      const userId = await sharing.users.findUserId(who)
+      sharing.users.checkKey(who)
+
+      const user = userId === undefined ? undefined : await sharing.findUser(userId)
+      if (user?.id === who) {
+        return this.#addUser(user, role, limits)
+      }
+    }
+
+    return this.#changeRole(who, role, limits)
+  }
+
+  /** Adds a user by its published keys, and sends the share that puts the document in its list. */
+  async #addUser(user: UserRecord, role: Role, limits: CallOptions): Promise<void> {
+    const share = await (await this.#loadSharing()).prepareShare(user)
+    const previousIds = user.previousIds.map(parsePeerId)
+    await this.#change(
+      'add',
+      (changes) => changes.addMember(share.identity, role, previousIds),
+      limits,
+    )
+
+    // If the member has since moved to another key, this identity is not in the ACL.
+    if (this.#replica.members.acl.find(share.identity.id) !== undefined) {
+      await share.send()
+    }
+  }
+
+  /** Changes a member's role. Throws for any other peer, because we lack the keys to add it. */
+  async #changeRole(peerId: PeerId, role: Role, limits: CallOptions): Promise<void> {
+    const id = parsePeerId(peerId)
+
+    const [slot] = this.#replica.members.acl.findWithSuccessors(id)
+    if (slot === undefined) {
+      const problem = 'add: this peer is neither a member nor a logged-in user'
+      throw new WaypostError('not-found', problem, {
+        reason: 'user-unknown',
+        hint: 'Send it a URL from `members.invite()`.',
+      })
+    }
+
+    // The slot has the member's public keys, and adding a member again changes its role.
+    await this.#change('add', (changes) => changes.addMember(slot, role, [id]), limits)
+  }
+
+  async invite(role: Role, options?: CallOptions): Promise<string> {
+    checkChoice('invite: role', role, ROLES)
+
+    const { suite } = this.#replica.host
+    const seed = suite.random(INVITATION_SEED_BYTES)
+    const guest = await memberKeys(suite, seed)
+    const name = this.#name ?? (await this.#findListedName())
+
+    await this.#change('invite', (changes) => changes.invite(guest, role), options)
+    return formatUrl({ id: this.#replica.access.id, invitationSeed: seed, name })
+  }
+
+  async #findListedName(): Promise<string> {
+    const { listedName, readStoredCatalogue } = await loadCode(() => import('../list/catalogue.ts'))
+    return listedName(await readStoredCatalogue(this.#documents), this.#replica.id)
+  }
+
+  // ---- removing ---------------------------------------------------------------------------------
+
+  remove(who: MemberArgument, options?: CallOptions): Promise<void> {
+    return this.#replica.runCall('remove', (limits) => this.#remove(who, limits), options)
+  }
+
+  async #remove(who: MemberArgument, limits: CallOptions): Promise<void> {
+    const ids = await this.#findIdsToRemove(who)
+
+    // Removing oneself is leaving, which needs no admin.
+    if (ids.some((id) => peerIdText(id) === this.#replica.host.self.id)) {
+      return this.#change('remove', (changes) => changes.leave(), limits)
+    }
+
+    // A member can have several slots, and can move to a new one meanwhile by replacing its key. So
+    // each `build` looks for the next slot afresh.
+    const slotsToRemove = new Set<AclSlot>()
+    const build = async (changes: AclChanges) => {
+      const [slot] = ids.flatMap((id) => this.#replica.members.acl.findWithSuccessors(id))
+      if (slot === undefined) {
+        this.#checkRemoved([...slotsToRemove])
+        return undefined
+      }
+
+      slotsToRemove.add(slot)
+      return changes.remove(slot.id)
+    }
+
+    await this.#change('remove', build, limits)
+    await this.#withdrawShares(slotsToRemove)
+  }
+
+  /** Resolves to the ids under which the ACL may list a user, a peer or an invite URL. */
+  async #findIdsToRemove(who: MemberArgument): Promise<Uint8Array[]> {
+    // A user may still be a member under identities that it has replaced, and those may have been
+    // stolen.
+    if (isUser(who)) {
+      const sharing = await this.#loadSharing()
+      const peerIds = await sharing.listPeerIds(who.userId)
+      return peerIds.map(parsePeerId)
+    }
+
+    if (isPeer(who)) {
+      return [parsePeerId(who)]
+    }
+
+    const seed = typeof who === 'string' ? parseUrl(who)?.invitationSeed : undefined
+    if (seed === undefined) {
+      throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
+    }
+
+    const guest = await memberKeys(this.#replica.host.suite, seed)
+    return [guest.id]
+  }
+
+  /**
+   * Checks the slots that we have tried to remove. Throws if there were none, or if one was an
+   * invitation that somebody used before our removal reached the edge.
+   */
+  #checkRemoved(slots: readonly AclSlot[]): void {
+    const isUsedInvitation = (slot: AclSlot) =>
+      slot.invitation !== undefined &&
+      this.#replica.members.acl.endingEntryOf(slot)?.kind === 'join'
+
+    if (slots.length === 0 || slots.some(isUsedInvitation)) {
+      const problem = 'remove: there is no such member or unused invitation'
+      throw new WaypostError('not-found', problem, { hint: 'See `members.list()`.' })
+    }
+  }
+
+  async deleteDocument(options?: CallOptions): Promise<void> {
+    const replica = this.#replica
+    replica.isDeleting = true
+
+    try {
+      await this.#change('delete', (changes) => changes.delete(), options)
+    } catch (error) {
+      // The edge does not confirm a deletion separately. It tells all members that the document is
+      // deleted, including us, which rejects every pending change. So that error means success.
+      if (!(error instanceof WaypostError && error.code === 'deleted')) {
+        throw error
+      }
+    } finally {
+      replica.isDeleting = false
+    }
+
+    await withDeadline(
+      this.#withdrawShares(replica.members.acl.members),
+      WITHDRAW_WAIT_MS,
+      () => {},
+    )
+    await this.#documents.erasing
+  }
+
+  // ---- the user directory -----------------------------------------------------------------------
+
+  readonly #loadSharing = lazy(async () => {
+    const { Sharing } = await loadCode(() => import('./sharing.ts'))
+    return new Sharing(this.#documents, this.#replica.id, this.#name)
+  })
+
+  get #hasLogins(): boolean {
+    const { edge, waypost } = this.#replica.host
+    return edge.checksAccess || waypost.userId !== undefined
+  }
+
+  /**
+   * Takes the document out of these users' lists. Only `add` puts it there, not an invitation. A
+   * failure is only reported, because a leftover share grants no access.
+   */
+  async #withdrawShares(slots: Iterable<AclSlot>): Promise<void> {
+    for (const { id, isAddedByAdmin } of slots) {
+      if (isAddedByAdmin && this.#hasLogins) {
+        await this.#loadSharing()
+          .then((sharing) => sharing.withdrawShare(peerIdText(id)))
+          .catch(this.#replica.host.report.failure('withdrawing a share'))
+      }
+    }
+  }
+
+  /**
+   * Looks up each member's user in the background. A lookup that fails is repeated when the
+   * document reconnects or its members change.
+   */
+  #identifyMembers(): void {
+    this.#lookups
+      .run(() => this.#lookUpMembers())
+      .catch(this.#replica.host.report.failure('looking up members'))
+  }
+
+  async #lookUpMembers(): Promise<void> {
+    for (const { id, userId: listedUserId } of this.list()) {
+      if (this.#replica.isClosing || !this.#hasLogins) {
+        return
+      }
+
+      // We check a listed user id only once. A member without one is looked up every time.
+      const isIdentified = listedUserId !== undefined && this.#lookedUpIds.has(id)
+      if (isIdentified) {
+        continue
+      }
+
+      // The client remembers each user that it finds, and `list()` reads the user ids from there.
+      const { users } = await this.#loadSharing()
+      const foundUserId = await users.findUserId(id as PeerId)
+      this.#lookedUpIds.add(id)
+
+      const userIdsJson = JSON.stringify(this.list().map(({ userId }) => userId))
+      if (foundUserId !== listedUserId && userIdsJson !== this.#userIdsJson) {
+        this.#userIdsJson = userIdsJson
+        this.#onChange()
+      }
+    }
+  }
+}
+
+function hasLostAccess({ problem }: Replica['status']): boolean {
+  return problem === 'removed' || problem === 'deleted'
+}

@@ -1,0 +1,353 @@
+// Sends and receives what does not wait for the log: the edits and presence that the edge relays
+// between the connected clients, and the same from tabs and linked peers (peer-sync.ts).
+//
+// Losing any of it loses no edit, because every edit is also appended to the log. A writer keeps
+// the edits that arrive here as pending, because its own may depend on them.
+
+import { WireError } from '../../../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { decode } from '../../../../protocol/core/base/codec.ts'
+import { SerialQueue } from '../../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../../protocol/core/base/units.ts'
+import type { PeerId } from '../../../../protocol/core/identity/peer-id.ts'
+import { type EpochKeys, presenceUse } from '../../../../protocol/features/documents/crypto/keys.ts'
+import {
+  type DocumentFrame,
+  documentFrame,
+  parseSender,
+  RELAYED_PRESENCE,
+} from '../../../../protocol/features/documents/frames.ts'
+import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
+import { nowMs, setAlarm } from '../../../core/index.ts'
+import { getExtensions } from '../../../core/internals.ts'
+import { reportUncaught } from '../local-document.ts'
+import type { Replica } from '../replica.ts'
+import { mergeOldest } from '../storage/stored-copy.ts'
+import { isWellFormed, mergeInHalves } from '../yjs.ts'
+import type { PeerSync, SyncPeer } from './peer-sync.ts'
+import type { DocumentPresence } from './presence.ts'
+
+/** Where an update has come from. */
+export type UpdateSource = 'local' | 'edge' | SyncPeer
+
+export class LiveFrames {
+  readonly presence: DocumentPresence
+
+  /** Set once the application has the document open, and we have its keys. */
+  peers: PeerSync | undefined
+
+  /** The number of other clients that are connected to this document at the edge. */
+  otherClientCount = 0
+
+  /** True from the loss of the edge until we are back among its clients. */
+  isCutOff = false
+
+  /** Sends our presence soon. Call it whenever somebody may lack it. */
+  readonly announce = throttle(LIVE_PERIOD_MS.presence, () =>
+    this.#sendPresence(encodeCbor([this.presence.ownPresence], 'presence')),
+  )
+
+  readonly #replica: Replica
+  readonly #unsentEdits: Uint8Array[] = []
+  readonly #sendEditsSoon = throttle(LIVE_PERIOD_MS.edit, () =>
+    this.#sendEdits(this.#unsentEdits.splice(0)),
+  )
+
+  // Encrypting and decrypting are asynchronous, so these keep the messages in order.
+  readonly #outgoing = new SerialQueue()
+  readonly #incoming = new SerialQueue()
+  #isClosed = false
+
+  constructor(replica: Replica, presence: DocumentPresence) {
+    const { host } = replica
+    this.#replica = replica
+    this.presence = presence
+
+    presence.events.add('presence', this.announce)
+    presence.isHidden = ({ id, userId }) => {
+      const isImpostor = userId !== undefined && getExtensions(host).isImpostor?.(userId, id)
+      return isImpostor || host.peers.isBlocked(id as PeerId)
+    }
+  }
+
+  /** Tells the others that we have left. A link stays open, so linked peers would not notice. */
+  async close(): Promise<void> {
+    this.#sendPresence(NO_BYTES)
+    this.presence.close()
+    await this.#outgoing.settled()
+
+    this.#isClosed = true
+    this.peers?.close()
+  }
+
+  /** Runs a task after the earlier ones of its queue, and reports its failure. */
+  enqueue(queue: SerialQueue, task: () => unknown): void {
+    if (!this.#isClosed) {
+      queue
+        .run(async () => task())
+        .catch((error) => (error instanceof WireError ? this.#drop() : reportUncaught(error)))
+    }
+  }
+
+  #drop(reason = 'malformed'): void {
+    this.#replica.host.report.dropped(reason)
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  /** Sends an edit of the application's. Returns the time if the other clients will see it live. */
+  shareEdit(update: Uint8Array): number | undefined {
+    if (this.otherClientCount > 0) {
+      this.#unsentEdits.push(update)
+      this.#sendEditsSoon()
+    }
+
+    if (this.#replica.status.writeAccess === 'allowed') {
+      this.#forward(update, 'local')
+    }
+
+    return this.#findLiveTime(update)
+  }
+
+  /** Another writer can append an edit for us only if it has received it as a live frame. */
+  #findLiveTime(update: Uint8Array): number | undefined {
+    return this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX ? nowMs() : undefined
+  }
+
+  #forward(update: Uint8Array, source: UpdateSource): void {
+    const { peers } = this
+    if (peers?.isActive) {
+      this.enqueue(this.#outgoing, () => peers.forwardUpdate(update, source))
+    }
+  }
+
+  #sendEdits(updates: Uint8Array[]): void {
+    const replica = this.#replica
+
+    this.#sendToEdge('edit', async (keys) => {
+      // A large edit reaches the others through the log.
+      const update = mergeInHalves(updates)
+      const maySend = update.length <= LIVE_BYTES_MAX && replica.status.writeAccess === 'allowed'
+
+      return maySend ? keys.sealLive(update, replica.members.hasReaders) : undefined
+    })
+  }
+
+  /** Every member may send a presence, so it needs only the key that all of them have. */
+  #sendPresence(encoded: Uint8Array): void {
+    const { self } = this.presence
+    if (self === undefined) {
+      return
+    }
+
+    const seal = (keys: EpochKeys) => keys.seal(presenceUse(self.id), encoded)
+    this.#sendToEdge('presence', seal)
+    this.enqueue(this.#outgoing, () => this.peers?.forwardPresence(seal))
+  }
+
+  /** Sends nothing if we are alone, or if `seal` resolves to undefined. */
+  #sendToEdge(
+    kind: 'edit' | 'presence',
+    seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
+  ) {
+    if (this.otherClientCount === 0) {
+      return
+    }
+
+    this.enqueue(this.#outgoing, async () => {
+      const { keys } = this.#replica.members
+      const sealed = keys && (await seal(keys))
+
+      if (sealed !== undefined) {
+        this.#replica.connection?.send(documentFrame(kind, 0, sealed))
+      }
+    })
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  /** Applies updates, and passes on what is new in them. Returns true if they may be new. */
+  apply(updates: readonly Uint8Array[], source: UpdateSource): boolean {
+    const { local } = this.#replica
+    const forward = (update: Uint8Array) => this.#forward(update, source)
+
+    return local.apply(updates, this.peers?.isActive && !local.hasDiverged ? forward : undefined)
+  }
+
+  /**
+   * Applies an edit that is not in the log yet, and keeps it in case its author fails to append.
+   */
+  applyUnlogged(update: Uint8Array, source: 'edge' | SyncPeer, mayBeOwn: boolean): void {
+    const { local, machine, members } = this.#replica
+    if (local.isDamaged) {
+      return
+    }
+    if (!isWellFormed(update)) {
+      return this.#drop()
+    }
+
+    const from = source === 'edge' ? source : source.kind
+    const adoptAtMs = machine.judgeUnloggedEdit(update, from, nowMs())
+    if (adoptAtMs === undefined) {
+      return this.#drop('over-window')
+    }
+
+    // Yjs repeats all earlier deletions in a peer's reply, so many updates bring nothing new.
+    const mayBeNew = this.apply([update], source)
+    const isWriter = members.role === 'write' || members.role === 'admin'
+
+    if (mayBeNew && isWriter && !local.isDamaged) {
+      const sentLiveAtMs = this.#findLiveTime(update)
+      local.copy.addPending(update, { adoptAtMs, sentLiveAtMs, isUnrelated: !mayBeOwn })
+    } else if (from === 'tab') {
+      // We may have had this edit as somebody else's.
+      local.copy.countAllAsOwnWork()
+    }
+
+    local.onChange()
+  }
+
+  receive(frame: DocumentFrame): void {
+    this.enqueue(this.#incoming, () => this.#receive(frame))
+  }
+
+  /** In a `joined` frame, `number` counts the other clients. In the rest, it is an address. */
+  async #receive({ kind, number, payload }: DocumentFrame): Promise<void> {
+    const { presence } = this
+
+    switch (kind) {
+      // The edge says with which user and claims it introduces us. We do not believe another id.
+      case 'self': {
+        const { self } = presence
+        const sender = parseSender(payload)
+        if (self !== undefined && self.id === sender?.id) {
+          presence.identify({
+            ...self,
+            userId: sender.userId ?? self.userId,
+            claims: sender.claims,
+          })
+        }
+        return
+      }
+
+      case 'joined':
+        return this.#handleJoin(number)
+
+      case 'left':
+        this.#setOtherClientCount(Math.max(0, this.otherClientCount - 1))
+        return presence.forgetRoute(number)
+
+      case 'edit': {
+        const update = await this.#decrypt((keys) => keys.openLive(payload))
+        const sender = presence.findSender(number)
+        const mayBeOwnTab = sender === undefined || sender.id === presence.self?.id
+
+        return this.applyUnlogged(update, 'edge', mayBeOwnTab)
+      }
+
+      case 'presence': {
+        const relayed = decode(RELAYED_PRESENCE, payload)
+        const sender = presence.findSender(number, parseSender(relayed.sender))
+        if (sender === undefined) {
+          return this.#drop()
+        }
+
+        const use = presenceUse(sender.id)
+        return presence.receive(
+          number,
+          sender,
+          await this.#decrypt((keys) => keys.open(use, relayed.sealed)),
+        )
+      }
+
+      default:
+        return this.#drop()
+    }
+  }
+
+  /**
+   * The sender may already use newer keys, from a part of the log that we are still reading. So
+   * after a failure, we wait for that and try again.
+   */
+  async #decrypt(open: (keys: EpochKeys) => Promise<Uint8Array | undefined>): Promise<Uint8Array> {
+    const replica = this.#replica
+    const tryCurrentKeys = () => replica.members.keys && open(replica.members.keys)
+
+    const plaintext = (await tryCurrentKeys()) ?? (await replica.idle().then(tryCurrentKeys))
+    if (plaintext === undefined) {
+      throw new WireError('bad-value')
+    }
+
+    return plaintext
+  }
+
+  // ---- who is connected -------------------------------------------------------------------------
+
+  /** All clients get a `joined` frame when one connects. */
+  async #handleJoin(otherClientCount: number): Promise<void> {
+    const replica = this.#replica
+    if (replica.members.keys === undefined) {
+      await replica.idle()
+    }
+
+    this.#setOtherClientCount(otherClientCount)
+    this.#setCutOff(false)
+    this.announce()
+
+    // A newcomer cannot apply our later live edits without those that are not in the log yet.
+    const unlogged = otherClientCount > 0 && mergeOldest(replica.local.copy.pending)
+    if (unlogged) {
+      this.#sendEdits([unlogged])
+    }
+
+    this.peers?.joinHiddenRoomIfShared()
+    getExtensions(replica.host).onDocumentJoin?.(replica.id)
+  }
+
+  handleEdgeLoss(): void {
+    this.enqueue(this.#incoming, () => {
+      this.#setOtherClientCount(0)
+      this.presence.forgetAllSockets()
+      this.#setCutOff(true)
+    })
+  }
+
+  #setOtherClientCount(count: number): void {
+    this.otherClientCount = count
+    this.#replica.dispatch({ kind: 'othersChanged', count })
+  }
+
+  #setCutOff(isCutOff: boolean): void {
+    if (this.isCutOff !== isCutOff) {
+      this.isCutOff = isCutOff
+      this.peers?.greetLinkedPeers()
+    }
+  }
+}
+
+/**
+ * Runs the first call at once, and combines further calls within the period into one at its end.
+ */
+function throttle(periodMs: number, run: () => void): () => void {
+  let nextAtMs = 0
+  let isWaiting = false
+
+  const runNow = () => {
+    isWaiting = false
+    nextAtMs = nowMs() + periodMs
+    run()
+  }
+
+  return () => {
+    if (isWaiting) {
+      return
+    }
+
+    isWaiting = true
+    if (nowMs() >= nextAtMs) {
+      runNow()
+    } else {
+      setAlarm(nextAtMs, runNow)
+    }
+  }
+}

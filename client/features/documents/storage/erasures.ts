@@ -1,0 +1,99 @@
+// Deletes documents from this device: one whose deletion has been verified, or several to free
+// space.
+
+import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
+import {
+  documentIdInKey,
+  type FeatureHost,
+  getFeatureHost,
+  type Storage,
+} from '../../../core/index.ts'
+import type { Replica } from '../replica.ts'
+import { FOLDERS, MARK, queueFolder } from './keys.ts'
+
+/** Resolves to true if this device has seen the document's deletion, and has no copy left. */
+export async function hasErased(host: FeatureHost, id: string): Promise<boolean> {
+  const mark = await host.storage.get(FOLDERS.deleted + id)
+  return mark !== undefined && !(await hasCopy(host, id))
+}
+
+/** Resolves to true if this device has stored the document's ACL, or unsent edits or files. */
+export async function hasCopy({ storage, waypost }: FeatureHost, id: string): Promise<boolean> {
+  const first = { limit: 1 }
+  const found = await Promise.all([
+    storage.list(`${FOLDERS.acl}${id}/`, first),
+    storage.list(`${FOLDERS.pending}${id}/`, first),
+    getFeatureHost(waypost, 'attachments').storage.list(queueFolder(id), first),
+  ])
+
+  return found.flat().length > 0
+}
+
+/**
+ * Starts to erase the copy of a deleted document. Returns undefined if it must stay for now. The
+ * erasure leaves a mark, so that opening the document by name does not create it again.
+ */
+export function tryToErase(replica: Replica): Promise<void> | undefined {
+  const { copy, hasQueuedFiles } = replica.local
+
+  // Without a log, this is typically a new device that has opened the document by name, and did not
+  // know yet that it was deleted. Its edits and files are new work, which must not be lost, unless
+  // the application has deleted the document itself or has discarded them.
+  const keepsWork = copy.rows.length === 0 && !replica.isDeleting && !copy.isFrozen
+  if (keepsWork && (copy.pending.size > 0 || hasQueuedFiles)) {
+    return undefined
+  }
+
+  // Even then, another tab may have stored new work that this copy has not seen.
+  return erase(replica, { keepsWork })
+}
+
+async function erase(replica: Replica, { keepsWork }: { keepsWork: boolean }): Promise<void> {
+  const { id, local, host } = replica
+  const { storage } = host
+
+  const freezing = local.copy.freeze()
+  local.onChange()
+  await freezing
+
+  const files = getFeatureHost(host.waypost, 'attachments').storage
+  if (!keepsWork && (await files.list(queueFolder(id), { limit: 1 })).length > 0) {
+    await (await replica.loadFiles()).deleteAll()
+  }
+
+  const folders = [FOLDERS.log, FOLDERS.acl, ...(keepsWork ? [] : [FOLDERS.pending])]
+  const entries = await storage.listTogether(folders.map((folder) => `${folder}${id}/`))
+  const shortcuts = (await storage.list(FOLDERS.shortcut)).filter(([, to]) =>
+    equalBytes(to, utf8(id)),
+  )
+
+  const changes = toDeletions([...entries, ...shortcuts, [FOLDERS.checked + id]])
+  await storage.commit(changes.set(FOLDERS.deleted + id, MARK))
+}
+
+/**
+ * Frees storage by deleting the logs that can be downloaded again: those of documents that are not
+ * in use and have no unsent edits. Resolves to true if it deleted anything.
+ */
+export async function deleteUnusedLogs(storage: Storage, isInUse: (id: string) => boolean) {
+  const listIds = async (folder: string) =>
+    new Set((await storage.list(folder)).map(([key]) => documentIdInKey(key)))
+
+  const idsWithUnsentEdits = await listIds(FOLDERS.pending)
+  let hasDeleted = false
+
+  // Every stored document has an ACL.
+  for (const id of await listIds(FOLDERS.acl)) {
+    if (!idsWithUnsentEdits.has(id) && !isInUse(id)) {
+      const rows = await storage.list(`${FOLDERS.log}${id}/rows/`)
+      hasDeleted ||= rows.length > 0
+      await storage.commit(toDeletions([...rows, [`${FOLDERS.log}${id}/synced`]]))
+    }
+  }
+
+  return hasDeleted
+}
+
+function toDeletions(entries: readonly (readonly [key: string, value?: Uint8Array])[]) {
+  return new Map<string, Uint8Array | undefined>(entries.map(([key]) => [key, undefined]))
+}

@@ -1,7 +1,0 @@
-// The entry point of `waypost/experimental/network`, which tunes how peers find, reach and admit
-// each other.
-
-export type { ConnectionSettings, HeldLink, RankedEdge } from './connections/index.ts'
-export { configure, enableConnections, hold, rankEdges } from './connections/index.ts'
-export { enablePeerExchange } from './peer-exchange/index.ts'
-export { redeemVoucher, vouchFor } from './users/api.ts'

@@ -1,0 +1,233 @@
+// The service that stores one attachment. A header records the file's state and when it expires,
+// and an alarm deletes it then. Each chunk is charged to the budget in attachment-budget.ts before
+// it is stored.
+//
+// Every attachment starts with an expiry, so an abandoned upload cleans itself up. When the file is
+// added to a shared document, that document calls `cancelExpiry`, and becomes responsible for
+// deleting the file.
+
+import { chunkIndexes, UPLOAD_LIFETIME_MS } from '../../../protocol/features/attachments/limits.ts'
+import {
+  type AttachmentBudgetService,
+  type AttachmentService,
+  type ChargeResult,
+  type ChunkUpload,
+  type FileCharge,
+  getAttachmentBudget,
+  type PutResult,
+} from '../../../protocol/features/attachments/service.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { HOUR_MS } from '../../../protocol/core/base/units.ts'
+import type { Remote, ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { deleteEverything, markStored } from '../../core/storage-events.ts'
+
+const HEADER_KEY = 'header'
+/** A deletion that has failed is repeated after this time, until it succeeds. */
+const DELETE_RETRY_MS = HOUR_MS
+
+interface Header {
+  /**
+   * A `detached` attachment was removed from its document, and can be restored until it expires.
+   */
+  readonly state: 'uploading' | 'complete' | 'detached' | 'deleting'
+  readonly size: number
+  readonly uploader: string
+  /** Undefined once the attachment belongs to a document. */
+  readonly expiresAtMs: number | undefined
+}
+
+const chunkKey = (index: number) => `chunk/${index}`
+
+export class StoredAttachment implements AttachmentService {
+  readonly #storage: DurableObjectStorage
+  readonly #budget: Remote<AttachmentBudgetService>
+  readonly #name: string
+  /**
+   * Runs the start of an upload and deletions one at a time. Each of them awaits the budget
+   * service, and another could otherwise start in the meantime.
+   */
+  readonly #changes = new SerialQueue()
+  /** The further chunks of an upload await the budget together, because it may be far away. */
+  readonly #arrivingChunks = new Set<Promise<PutResult>>()
+  /**
+   * The chunks that we know to be stored, which saves reading them. A count in the header would
+   * cost another written row for each chunk.
+   */
+  readonly #knownChunks = new Set<number>()
+
+  constructor(ctx: DurableObjectState, env: ServiceEnv, name: string) {
+    this.#storage = ctx.storage
+    this.#budget = getAttachmentBudget(env)
+    this.#name = name
+  }
+
+  put(upload: ChunkUpload): Promise<PutResult> {
+    if (this.#header?.state !== 'uploading') {
+      return this.#changes.run(() => this.#put(upload))
+    }
+
+    const arriving = this.#put(upload).finally(() => this.#arrivingChunks.delete(arriving))
+    this.#arrivingChunks.add(arriving)
+    return arriving
+  }
+
+  checkBudget(file: FileCharge): Promise<ChargeResult> {
+    return this.#budget.checkFile(this.#name, file)
+  }
+
+  read(index: number): Uint8Array | undefined {
+    const header = this.#header
+    const isReadable = header?.state === 'complete' && !hasExpired(header)
+    return isReadable ? this.#storage.kv.get(chunkKey(index)) : undefined
+  }
+
+  cancelExpiry(): boolean {
+    const header = this.#header
+    const isWhole = header?.state === 'complete' || header?.state === 'detached'
+    if (!isWhole || hasExpired(header)) {
+      return false
+    }
+
+    if (header.expiresAtMs !== undefined) {
+      this.#save({ ...header, state: 'complete', expiresAtMs: undefined })
+    }
+
+    return true
+  }
+
+  hideAndExpire(ttlMs: number): void {
+    const header = this.#header
+    if (header?.state === 'complete' && !hasExpired(header)) {
+      this.#save({ ...header, state: 'detached', expiresAtMs: Date.now() + ttlMs })
+    }
+  }
+
+  delete(uploader?: string): Promise<boolean> {
+    return this.#changes.run(async () => {
+      const header = this.#header
+      if (header === undefined) {
+        // A crash can leave a charge for a first chunk that was never stored.
+        await this.#budget.release(this.#name)
+        return true
+      }
+
+      if (uploader !== undefined && uploader !== header.uploader) {
+        return false
+      }
+
+      await this.#erase(header)
+      return true
+    })
+  }
+
+  alarm(): Promise<void> {
+    return this.#changes.run(async () => {
+      const header = this.#header
+      if (header?.expiresAtMs === undefined) {
+        return
+      }
+
+      if (header.state === 'deleting' || header.expiresAtMs <= Date.now()) {
+        await this.#erase(header)
+      } else {
+        await this.#storage.setAlarm(header.expiresAtMs)
+      }
+    })
+  }
+
+  get #header(): Header | undefined {
+    return this.#storage.kv.get(HEADER_KEY)
+  }
+
+  async #put(upload: ChunkUpload): Promise<PutResult> {
+    const { index, sealed, fileBytes: size, ttlMs, uploader, userId, payer } = upload
+    const earlyResult = this.#findResultWithoutStoring(upload)
+    if (earlyResult !== undefined) {
+      return earlyResult
+    }
+
+    const chunk = { index, fileBytes: size, userId, payer }
+    const charge = await this.#budget.chargeChunk(this.#name, chunk)
+    if (charge.kind === 'quota') {
+      return { kind: 'quota', problem: charge.problem }
+    }
+
+    // Meanwhile a deletion may have begun, or a repeat of this chunk may have been stored.
+    const lateResult = this.#findResultWithoutStoring(upload)
+    if (lateResult !== undefined) {
+      return lateResult
+    }
+
+    this.#storage.kv.put(chunkKey(index), sealed)
+    this.#knownChunks.add(index)
+
+    // Clients send chunk 0 last, so this search usually ends at once.
+    const isFileComplete = chunkIndexes(size).every((each) => this.#hasChunk(each))
+    if (isFileComplete) {
+      this.#save({ state: 'complete', size, uploader, expiresAtMs: Date.now() + ttlMs })
+    } else if (this.#header === undefined) {
+      const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
+      this.#save({ state: 'uploading', size, uploader, expiresAtMs })
+    }
+
+    return { kind: 'stored', isFileComplete }
+  }
+
+  /**
+   * Returns the result for a chunk that is a repeat or does not belong here, and else undefined.
+   */
+  #findResultWithoutStoring({ index, fileBytes, uploader }: ChunkUpload): PutResult | undefined {
+    const header = this.#header
+    if (header === undefined) {
+      return undefined
+    }
+
+    const isSameUpload = header.uploader === uploader && header.size === fileBytes
+    if (!isSameUpload || header.state === 'deleting') {
+      return { kind: 'upload-lost' }
+    }
+
+    const isFileComplete = header.state !== 'uploading'
+    return isFileComplete || this.#hasChunk(index) ? { kind: 'stored', isFileComplete } : undefined
+  }
+
+  #hasChunk(index: number): boolean {
+    if (!this.#knownChunks.has(index) && this.#storage.kv.get(chunkKey(index)) !== undefined) {
+      this.#knownChunks.add(index)
+    }
+
+    return this.#knownChunks.has(index)
+  }
+
+  /** Stores the header, and sets the alarm to its expiry. */
+  #save(header: Header): void {
+    const { expiresAtMs } = header
+    this.#storage.kv.put(HEADER_KEY, header)
+    markStored(this.#storage)
+
+    // The alarm is committed together with the header, so there is nothing to wait for.
+    if (expiresAtMs === undefined) {
+      void this.#storage.deleteAlarm()
+    } else {
+      void this.#storage.setAlarm(expiresAtMs)
+    }
+  }
+
+  /**
+   * Deletes the file and credits its bytes to the budget. The header is first saved as `deleting`
+   * with a new alarm, so that the alarm tries again if the budget service is unreachable.
+   */
+  async #erase(header: Header): Promise<void> {
+    this.#save({ ...header, state: 'deleting', expiresAtMs: Date.now() + DELETE_RETRY_MS })
+    this.#knownChunks.clear()
+
+    // A charge that reached the budget after the release would never be credited.
+    await Promise.allSettled(this.#arrivingChunks)
+    await this.#budget.release(this.#name)
+    await deleteEverything(this.#storage)
+  }
+}
+
+function hasExpired({ expiresAtMs = Infinity }: Header): boolean {
+  return Date.now() >= expiresAtMs
+}

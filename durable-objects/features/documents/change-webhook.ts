@@ -1,0 +1,166 @@
+// Tells the application's server that a room's document has changed, if DOCUMENT_WEBHOOK_URL is
+// set. protocol/features/documents/webhook-schedule.ts decides when, and the object's alarm makes the calls.
+//
+// The room comes from the object's name, which the Worker has built from the room that it checked
+// the caller's access to. No frame can change it.
+
+import { isServerUser } from '../../../protocol/core/access/server-user.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { SECOND_MS } from '../../../protocol/core/base/units.ts'
+import type { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
+import type { DocumentAcl } from '../../../protocol/features/documents/acl.ts'
+import {
+  type DocumentChange,
+  SIGNATURE_HEADER,
+  signWebhook,
+} from '../../../protocol/features/documents/crypto/webhook.ts'
+import type { LogEntry } from '../../../protocol/features/documents/entry.ts'
+import {
+  type Change,
+  type WebhookEffect,
+  type WebhookInput,
+  WebhookSchedule,
+  type WebhookState,
+} from '../../../protocol/features/documents/webhook-schedule.ts'
+import type { Alarm } from '../../core/alarm.ts'
+import { logFailure } from '../../core/log-failure.ts'
+import { subtle } from '../../core/native-suite.ts'
+import { postJson } from '../../core/post-json.ts'
+import type { LogClient } from './log-client.ts'
+
+const STATE_KEY = 'webhook'
+/** A call that takes longer has failed. The object cannot hibernate while it waits. */
+const CALL_TIMEOUT_MS = 30 * SECOND_MS
+/** A call saves the state twice, and sets the alarm. */
+const CALL_COST = { rows: 3, bytes: 0, retentionDays: ASSUMED_LIFETIME_DAYS }
+const PROBLEM = 'a change could not be reported to DOCUMENT_WEBHOOK_URL'
+
+export interface WebhookSettings {
+  readonly DOCUMENT_WEBHOOK_URL?: string
+  readonly TOKEN_SECRET?: string
+}
+
+interface Options extends Pick<DocumentChange, 'network' | 'room'> {
+  readonly ctx: DurableObjectState
+  readonly alarm: Alarm
+  readonly budget: Budget
+  readonly url: string
+  readonly secret: string | undefined
+}
+
+/** Returns undefined if the edge has no webhook, or if this document belongs to no room. */
+export function createChangeWebhook(
+  ctx: DurableObjectState,
+  { DOCUMENT_WEBHOOK_URL: url, TOKEN_SECRET: secret }: WebhookSettings,
+  parts: Pick<Options, 'alarm' | 'budget'>,
+): ChangeWebhook | undefined {
+  // See `logObjectName` in workers/features/documents/logs.ts. Only the room can contain slashes.
+  const [network = '', _documentId, ...roomParts] = (ctx.id.name ?? '').split('/')
+  const room = roomParts.join('/')
+
+  return url && room ? new ChangeWebhook({ ...parts, ctx, url, secret, network, room }) : undefined
+}
+
+class ChangeWebhook {
+  readonly #options: Options
+  readonly #schedule: WebhookSchedule
+
+  constructor(options: Options) {
+    this.#options = options
+    this.#schedule = new WebhookSchedule(options.ctx.storage.kv.get<WebhookState>(STATE_KEY))
+  }
+
+  /** Call this as soon as an entry is stored, so that both writes are committed together. */
+  recordEntry(client: LogClient, entry: LogEntry, acl: DocumentAcl): void {
+    const { ctx, budget, secret } = this.#options
+    const change = describeChange(client, entry, acl)
+    if (change === undefined) {
+      return
+    }
+
+    if (!secret) {
+      logFailure(PROBLEM, 'the edge has no TOKEN_SECRET to sign it with')
+      return
+    }
+
+    // The writer pays afterwards, because a stored edit must be reported whatever the budget says.
+    const effects = this.#dispatch({ kind: 'changed', change })
+    if (effects.length > 0) {
+      ctx.waitUntil(budget.tryToPay(client.budget.payer(), CALL_COST))
+    }
+  }
+
+  /** Call this whenever the alarm fires. It sets the alarm again if that is needed. */
+  async callIfDue(): Promise<void> {
+    const { network, room } = this.#options
+    const call = this.#dispatch({ kind: 'wake' }).find((effect) => effect.kind === 'call')
+    if (call === undefined) {
+      return
+    }
+
+    try {
+      await this.#post({ room, network, ...call.change })
+    } catch (error) {
+      logFailure(PROBLEM, `${error} (room ${network}/${room}, will be retried)`)
+      this.#dispatch({ kind: 'failed' })
+      return
+    }
+
+    this.#dispatch({ kind: 'delivered' })
+  }
+
+  /**
+   * Call this whenever the document is used. The alarm is lost if Cloudflare's own retries of it
+   * all fail, or if it fires while the edge has no webhook.
+   */
+  ensureAlarm(): void {
+    const { wakeAtMs } = this.#schedule
+    this.#options.alarm.noLaterThan(wakeAtMs && Math.max(wakeAtMs, Date.now()))
+  }
+
+  /** Saves the schedule's state and sets the alarm for it. The caller performs any `call`. */
+  #dispatch(input: WebhookInput): readonly WebhookEffect[] {
+    const effects = this.#schedule.receive(input, Date.now())
+    for (const effect of effects) {
+      if (effect.kind === 'save') {
+        this.#options.ctx.storage.kv.put(STATE_KEY, effect.state)
+      }
+    }
+
+    this.ensureAlarm()
+    return effects
+  }
+
+  async #post(change: DocumentChange): Promise<void> {
+    const { url, secret = '' } = this.#options
+    const body = utf8(JSON.stringify(change))
+    const signature = await signWebhook(subtle, { secret, body, nowMs: Date.now() })
+
+    await postJson(url, change, CALL_TIMEOUT_MS, { [SIGNATURE_HEADER]: signature })
+  }
+}
+
+/**
+ * Returns undefined if the server need not hear of this entry. It can open only the documents that
+ * it has created, in which users write through a group's slot. A room with a password has a
+ * document without groups.
+ *
+ * A modified client can make up a document with groups, in a room in which it may write. So we
+ * believe a deletion, or that an edit is the server's, only if it comes from the server's socket.
+ */
+function describeChange(
+  client: LogClient,
+  { kind, signer }: LogEntry,
+  acl: DocumentAcl,
+): Change | undefined {
+  const isByServer = isServerUser(client.sender())
+  const isEdit = kind === 'edit' || kind === 'largeEdit'
+
+  // The server's own checkpoints change nothing, but a user's can replace the content.
+  const isChange = isByServer
+    ? isEdit || kind === 'delete' || kind === 'undelete'
+    : (isEdit || kind === 'checkpoint') && acl.slots[signer]?.isGroup
+
+  return isChange ? { isByServer, isDeleted: kind === 'delete' } : undefined
+}

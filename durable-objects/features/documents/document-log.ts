@@ -1,0 +1,571 @@
+// The Durable Object of one shared document. It owns the sockets with their limits and budgets, and
+// passes their frames to log-server.ts. It also answers the Worker's calls about attachments and
+// shares, and erases the document once it is deleted or unused.
+//
+// Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
+// a client receives has been stored.
+
+import type { Lease } from '../../../protocol/core/access/lease.ts'
+import type { DeclaredClaims } from '../../../protocol/core/base/declarations.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { randomU32 } from '../../../protocol/core/base/machine-interface.ts'
+import { networkOfRoom } from '../../../protocol/core/base/names.ts'
+import type { Rate } from '../../../protocol/core/base/token-bucket.ts'
+import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../../protocol/core/base/units.ts'
+import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
+import {
+  fromStoredPayer,
+  isAccount,
+  type Payer,
+  withReserve,
+} from '../../../protocol/core/edge/budget/payer.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
+import { type RawValuesOf, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import {
+  DOCUMENT_HEADERS,
+  type DocumentFrame,
+  parseDocumentFrame,
+} from '../../../protocol/features/documents/frames.ts'
+import {
+  DOCUMENT_BYTES_MAX,
+  DOCUMENT_CHECKPOINT_ENTRIES,
+  DOCUMENT_IDLE_MS,
+} from '../../../protocol/features/documents/limits.ts'
+import type { Share } from '../../../protocol/features/documents/shares.ts'
+import { findOwner } from '../../../protocol/features/users/shards.ts'
+import { Alarm } from '../../core/alarm.ts'
+import type { Refusal } from '../../core/feature.ts'
+import { logFailure } from '../../core/log-failure.ts'
+import { suite } from '../../core/native-suite.ts'
+import { LeasedSockets } from '../../core/sockets/leased-sockets.ts'
+import { SocketObject } from '../../core/sockets/socket-object.ts'
+import type { SocketSettings } from '../../core/sockets/sockets.ts'
+import { BUSY, type Upgrade } from '../../core/sockets/upgrade.ts'
+import { deleteEverything, markStored } from '../../core/storage-events.ts'
+import { AttachmentList } from './attachment-list.ts'
+import { createChangeWebhook, type WebhookSettings } from './change-webhook.ts'
+import type { KeyStatus, LogClient, SocketRecord } from './log-client.ts'
+import { LogServer } from './log-server.ts'
+import { ShareList } from './share-list.ts'
+
+/**
+ * Maximum size of a frame. It is large enough for the largest possible ACL entry that removes a
+ * member. A larger frame closes the socket with `too-large`.
+ */
+const FRAME_BYTES_MAX = 640 * KIB
+
+/**
+ * Maximum number of sockets per document, which limits how many copies of a relayed frame are sent.
+ * It is enough for all peers of a full room and the application's server.
+ */
+const SOCKETS_MAX = 1_024
+
+/**
+ * The object restarts if its sockets have this many unread bytes in total. An individual slow
+ * socket is closed much earlier.
+ */
+const UNREAD_BYTES_MAX = 32 * MIB
+
+/**
+ * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`,
+ * and its client reconnects.
+ */
+const SOCKET_RATE: Rate = { perSecond: 200, burst: 2_000 }
+
+/** How many tokens of `SOCKET_RATE` a frame costs, by its kind and for each of its bytes. */
+const TOKENS_BY_KIND: Partial<Record<DocumentFrame['kind'], number>> = {
+  edit: 1,
+  presence: 1,
+  append: 20,
+  appendRun: 20,
+}
+const TOKENS_FOR_OTHER_KINDS = 4
+const TOKENS_PER_BYTE = 1 / (32 * KIB)
+
+/**
+ * When a client requests a sweep, sockets that have not pinged for this long are closed. The
+ * remaining clients then remove the presence of the closed sockets.
+ */
+const SILENCE_MS = 30_000
+
+const EXPIRY_KEY = 'expiresAtMs'
+/** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
+const NO_EXPIRY = 0
+/** We set the expiry 1% late, so that it is rewritten at most once in 1% of the idle period. */
+const EXPIRY_MARGIN_FACTOR = 1.01
+const RENEWAL_COST = { rows: 1, bytes: 0, retentionDays: ASSUMED_LIFETIME_DAYS }
+/** If attachments cannot be erased, we try again after this time. */
+const ATTACHMENTS_RETRY_MS = HOUR_MS
+
+const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
+
+interface LogSettings
+  extends SocketSettings,
+    ServiceEnv,
+    WebhookSettings,
+    RawValuesOf<typeof SETTINGS> {}
+
+/** What a socket keeps while the object hibernates. */
+interface StoredSocketRecord extends SocketRecord {
+  readonly connectionId: string
+}
+
+interface ShownUser {
+  readonly userId?: string | undefined
+  readonly claims?: DeclaredClaims | undefined
+}
+
+export class DocumentLog extends SocketObject<LogSettings> {
+  protected readonly className = 'DocumentLog'
+  readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
+  protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
+    binding: 'DOCUMENT_LOGS',
+    version: 1,
+    unreadMax: UNREAD_BYTES_MAX,
+    silenceMs: SILENCE_MS,
+    restore: (record, socket) => this.#addClient(socket, record as StoredSocketRecord),
+    onClose: (_, client) => this.#server.remove(client),
+    onAccessChanged: (client) => this.#server.reviewAccess(client),
+  })
+  readonly #network = networkOfRoom(this.ctx.id.name ?? '')
+  readonly #budget = new Budget(this.env, this.#network, Date.now, logFailure)
+  readonly #attachments = new AttachmentList(this.ctx, this.env)
+  readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => {
+    this.sockets.closeExpired()
+    this.#server.broadcast(frame)
+  })
+  readonly #webhook = createChangeWebhook(this.ctx, this.env, {
+    alarm: this.#alarm,
+    budget: this.#budget,
+  })
+  #server: LogServer = this.#createServer()
+  /** Only its sockets tell an object whether the edge has logins. */
+  #edgeHasLogins = false
+
+  constructor(ctx: DurableObjectState, env: LogSettings) {
+    super(ctx, env)
+
+    // Sockets stay open while the object hibernates, so a new instance may already have some.
+    for (const socket of this.sockets.all.keys()) {
+      this.#edgeHasLogins = this.sockets.leaseOf(socket) !== undefined
+    }
+  }
+
+  #createServer(): LogServer {
+    const settings = readSettings(SETTINGS, this.env)
+    const limits = fixedLimits({ DOCUMENT_CHECKPOINT_ENTRIES }, this.env)
+    return new LogServer({
+      rows: this.ctx.storage.kv,
+      suite,
+      bytesMax: settings.DOCUMENT_BYTES_MAX,
+      checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
+      nowMs: () => Date.now(),
+      onFirstCatchUp: (client) => {
+        for (const frame of this.#shares.frames()) {
+          client.send(frame)
+        }
+      },
+      onStore: (client, entry) =>
+        this.#webhook?.recordEntry(client, entry, this.#server.log.acl),
+      onUse: ({ budget }) => {
+        markStored(this.ctx.storage)
+        this.#renewExpiry(budget.payer())
+        this.#alarm.noLaterThan(this.#server.pendingErasureAtMs)
+        this.#webhook?.ensureAlarm()
+      },
+    })
+  }
+
+  /** Answers GET /health. */
+  probe(): number {
+    return this.#server.log.head.seq
+  }
+
+  // ---- sockets ----------------------------------------------------------------------------------
+
+  protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
+    const { sockets } = this
+    sockets.sweep()
+
+    // One caller may have only so many sockets and unread bytes.
+    if (!sockets.tryAdmit(upgrade.caller)) {
+      return BUSY
+    }
+
+    if (sockets.all.size >= SOCKETS_MAX) {
+      this.#evictSocket()
+    }
+
+    if (sockets.all.size >= SOCKETS_MAX) {
+      return BUSY
+    }
+
+    const readHeaderBytes = (header: string) =>
+      fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
+    const documentId = readHeaderBytes(DOCUMENT_HEADERS.id)
+    const firstFrame = readHeaderBytes(DOCUMENT_HEADERS.read)
+
+    const record = {
+      id: documentId,
+      address: randomU32(Math.random), // Names this socket in the frames that the others get.
+      connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
+    }
+    this.#edgeHasLogins = upgrade.lease !== undefined
+    const client = this.#addClient(upgrade.socket, record)
+    const noExtraTags = {}
+    sockets.add(upgrade, client, noExtraTags, record)
+
+    // The first frame travels with the upgrade, which saves a round trip.
+    await this.#receive(upgrade.socket, firstFrame)
+
+    return undefined
+  }
+
+  override webSocketMessage(
+    socket: WebSocket,
+    message: ArrayBuffer | string,
+  ): Promise<void> | undefined {
+    // All frames are binary. Text becomes an empty frame, which is refused as malformed.
+    const bytes = typeof message === 'string' ? NO_BYTES : new Uint8Array(message)
+    return this.#receive(socket, bytes)
+  }
+
+  #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
+    this.sockets.closeExpired()
+
+    const client = this.sockets.getState(socket)
+    if (client === undefined) {
+      return
+    }
+
+    if (bytes.length > FRAME_BYTES_MAX) {
+      this.sockets.close(socket, 'too-large')
+      return
+    }
+
+    const frame = parseDocumentFrame(bytes)
+    if (frame === undefined) {
+      this.sockets.close(socket, 'malformed')
+      return
+    }
+
+    const cost =
+      (TOKENS_BY_KIND[frame.kind] ?? TOKENS_FOR_OTHER_KINDS) + bytes.length * TOKENS_PER_BYTE
+    if (!this.sockets.spendOrClose(socket, SOCKET_RATE, cost)) {
+      return
+    }
+
+    // With `sweep`, a client asks us to close the sockets that have stopped pinging.
+    if (frame.kind === 'sweep') {
+      this.sockets.sweep()
+      return
+    }
+
+    if (frame.kind === 'edit') {
+      return this.#receiveEdit(socket, client, frame)
+    }
+
+    return this.#passToServer(client, frame)
+  }
+
+  /**
+   * We only relay an `edit`, but the members who receive it may then append it to the log. A device
+   * whose token was revoked could write in that way, so we relay edits only for a valid token.
+   */
+  #receiveEdit(
+    socket: WebSocket,
+    client: LogClient,
+    edit: DocumentFrame,
+  ): Promise<void> | undefined {
+    const relayIfAllowed = () => {
+      const hasClosed = this.sockets.getState(socket) === undefined
+
+      // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
+      // valid one.
+      if (hasClosed || this.sockets.isInDoubt(socket)) {
+        return undefined
+      }
+
+      return this.#passToServer(client, edit)
+    }
+
+    // The token of a new socket may still be being checked.
+    const tokenCheck = this.sockets.getPendingCheck(socket)
+    return tokenCheck === undefined ? relayIfAllowed() : tokenCheck.then(relayIfAllowed)
+  }
+
+  #passToServer(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
+    // After a failed write, memory may no longer match storage, so restart the object.
+    return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
+  }
+
+  /** Presents a socket to the server. On an edge with logins, its lease has its user and rights. */
+  #addClient(socket: WebSocket, record: StoredSocketRecord): LogClient {
+    const { sockets } = this
+    const peerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
+    const payer = () => fromStoredPayer(sockets.tagsOf(socket))
+
+    const client: LogClient = {
+      record,
+      peerId,
+      save: () => sockets.save(socket, record),
+      send: (frame) => void sockets.send(socket, frame),
+      close: (refusal) => sockets.close(socket, refusal),
+      sender: () => ({
+        id: peerIdText(peerId()),
+        connectionId: record.connectionId,
+        ...describeUser(sockets.leaseOf(socket)),
+      }),
+      deniedRights: () => sockets.leaseOf(socket)?.denied ?? 0,
+      confirmAccess: () => sockets.confirmAccess(socket),
+      lookUpKeyStatus: (keyId) => this.#lookUpKeyStatus(keyId, sockets.leaseOf(socket)),
+      budget: {
+        payer,
+        // Documents have no expiry date, so we charge for an assumed lifetime.
+        pay: (amount, options) => {
+          const account = options?.mayUseReserve ? withReserve(payer()) : payer()
+          return this.#budget.pay(account, { ...amount, retentionDays: ASSUMED_LIFETIME_DAYS })
+        },
+        refund: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
+      },
+    }
+
+    this.#server.add(client)
+    return client
+  }
+
+  /** Checks in the user directory whether the lease's user may use this identity's key. */
+  async #lookUpKeyStatus(peerId: Uint8Array, lease: Lease | undefined): Promise<KeyStatus> {
+    // An edge without logins has no users that a key could belong to.
+    if (lease === undefined) {
+      return 'usable'
+    }
+
+    const id = peerIdText(peerId)
+    const owner = await findOwner(this.env, this.#network, id)
+    if (owner === undefined || owner.userId === lease.grant?.userId) {
+      return 'usable'
+    }
+
+    // The directory also finds the owners of earlier keys. `owner.id` is that of the current one.
+    const wasReplaced = owner.id !== id
+    const mayBeStolen = owner.isKeyExposed || wasReplaced
+    return mayBeStolen ? 'exposed' : 'foreign'
+  }
+
+  /**
+   * Makes room for a new socket if it can, so that one member cannot lock out the admin. It closes
+   * a socket that has not authenticated, or else one of the member who has the most.
+   */
+  #evictSocket(): void {
+    const clients = this.sockets.all
+    const bySlot = Map.groupBy(clients.keys(), (socket) => clients.get(socket)?.record.slot)
+    const [largestGroup] = [...bySlot.values()].sort((a, b) => b.length - a.length)
+
+    // The users of a document that is shared by password count as one member, and its ACL never
+    // changes. Their sockets are not evicted, since they would only replace each other.
+    const mayEvictMember = this.#server.log.acl.version > 1
+    const candidates = bySlot.get(undefined) ?? (mayEvictMember ? largestGroup : undefined)
+
+    const socket = candidates?.at(-1)
+    if (socket !== undefined) {
+      this.sockets.close(socket, 'edge-busy')
+    }
+  }
+
+  // ---- attachments ------------------------------------------------------------------------------
+
+  /** False if the document was never created, or is deleted. */
+  #exists(): boolean {
+    const { acl } = this.#server.log
+    return acl.version > 0 && !acl.isDeleted
+  }
+
+  /** An attachment is `known` once it has been adopted or detached, even if it is gone by now. */
+  attachmentStatus(id: string): 'known' | 'unknown' | 'no-document' {
+    if (!this.#exists()) {
+      return 'no-document'
+    }
+
+    return this.#attachments.knows(id) ? 'known' : 'unknown'
+  }
+
+  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
+    const caller = {
+      peerId: () => peer,
+      lookUpKeyStatus: (id: Uint8Array) => this.#lookUpKeyStatus(id, lease),
+    }
+
+    return this.#server.isWriter(accessKey, caller)
+  }
+
+  /** Resolves to false if the upload or the document has ceased to exist. */
+  async adoptAttachment(id: string): Promise<boolean> {
+    return this.#exists() && this.#attachments.adopt(id)
+  }
+
+  detachAttachment(id: string): Promise<void> {
+    return this.#attachments.detach(id)
+  }
+
+  rememberAttachment(id: string): void {
+    this.#attachments.remember(id)
+  }
+
+  deleteAttachment(id: string): Promise<void> {
+    return this.#attachments.delete(id)
+  }
+
+  // ---- shares -----------------------------------------------------------------------------------
+
+  /** Returns true if `admin` is an admin of this document, and `member` is in its ACL. */
+  mayShare(admin: Uint8Array, member: Uint8Array): boolean {
+    const { acl } = this.#server.log
+    if (acl.isDeleted) {
+      return false
+    }
+
+    return acl.find(admin)?.role === 'admin' && acl.find(member) !== undefined
+  }
+
+  putShare(share: Share, payer: Payer): Promise<boolean> {
+    return this.#shares.put(share, payer, { isNewObject: this.#server.log.bytes === 0 })
+  }
+
+  deleteShares(document: string, sender?: string): void {
+    this.#shares.delete(document, sender)
+  }
+
+  // ---- the expiry of unused documents, on an edge without logins --------------------------------
+
+  /** Undefined if the document does not expire. */
+  get #expiresAtMs(): number | undefined {
+    return this.ctx.storage.kv.get<number>(EXPIRY_KEY)
+  }
+
+  get #idleMs(): number {
+    return readSettings(SETTINGS, this.env).DOCUMENT_IDLE_MS
+  }
+
+  /**
+   * Postpones the expiry because the document has been used. The write is charged to the storage
+   * budget, so that one address cannot keep any number of documents alive for free. Storing the
+   * first expiry time is included in the cost of creating the document.
+   */
+  #renewExpiry(payer: Payer): void {
+    const expiresAtMs = this.#expiresAtMs
+    const needsRenewal = expiresAtMs !== undefined && expiresAtMs < Date.now() + this.#idleMs
+    const mustPay = needsRenewal && isAccount(payer)
+    if (!mustPay) {
+      return this.#postponeExpiry()
+    }
+
+    const postponing = this.#budget.tryToPay(payer, RENEWAL_COST).then((isPaid) => {
+      if (isPaid) {
+        this.#postponeExpiry()
+      }
+    })
+
+    this.ctx.waitUntil(postponing)
+  }
+
+  /** Moves the expiry to one idle period from now, or removes it if there must be none. */
+  #postponeExpiry(): void {
+    const { kv } = this.ctx.storage
+    const idleMs = this.#idleMs
+
+    if (idleMs === NO_EXPIRY || this.#edgeHasLogins) {
+      if (this.#expiresAtMs !== undefined) {
+        kv.delete(EXPIRY_KEY)
+      }
+    } else if ((this.#expiresAtMs ?? 0) < Date.now() + idleMs) {
+      const expiresAtMs = Date.now() + Math.ceil(idleMs * EXPIRY_MARGIN_FACTOR)
+      kv.put(EXPIRY_KEY, expiresAtMs)
+      this.#alarm.noLaterThan(expiresAtMs)
+    }
+  }
+
+  // ---- the alarm, and erasure -------------------------------------------------------------------
+
+  override async alarm(): Promise<void> {
+    this.#alarm.onFired()
+    this.sockets.closeExpired()
+    await Promise.all([this.#webhook?.callIfDue(), this.#eraseWhatIsDue()])
+  }
+
+  /**
+   * Erases the content and the attachments once a deletion is final, and the whole object once it
+   * has expired. Otherwise it sets the alarm for those times.
+   */
+  async #eraseWhatIsDue(): Promise<void> {
+    const freedBytes = await this.#server.eraseIfDue()
+    await this.#budget.release(freedBytes)
+
+    const hasAttachmentsToErase = () => this.#server.isDeletionFinal && !this.#attachments.isEmpty
+    if (!hasAttachmentsToErase()) {
+      this.#alarm.noLaterThan(this.#server.pendingErasureAtMs)
+    }
+
+    // This is not an `else`, because the check reads the clock. If the deletion has become final
+    // since the check above, no alarm may have been set, so we must start on the attachments now.
+    if (hasAttachmentsToErase()) {
+      return this.#eraseAttachmentBatch()
+    }
+
+    if (this.#idleMs === NO_EXPIRY || this.#server.isInUse) {
+      this.#postponeExpiry()
+    }
+
+    const expiresAtMs = this.#expiresAtMs
+    if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
+      return this.#alarm.noLaterThan(expiresAtMs)
+    }
+
+    // Attachments are stored in other objects. They go first, while we still have their list.
+    return this.#attachments.isEmpty ? this.#eraseEverything() : this.#eraseAttachmentBatch()
+  }
+
+  async #eraseAttachmentBatch(): Promise<void> {
+    // We set the alarm for a retry first, in case the batch throws. If the batch succeeds, we bring
+    // the alarm forward to continue with the next one.
+    this.#alarm.noLaterThan(Date.now() + ATTACHMENTS_RETRY_MS)
+    await this.#attachments.deleteBatch()
+    this.#alarm.noLaterThan(Date.now() + SECOND_MS)
+  }
+
+  /** Erases the catalogue of a user who is being erased, with the shares that wait in it. */
+  async erase(): Promise<void> {
+    while (!this.#attachments.isEmpty) {
+      await this.#attachments.deleteBatch()
+    }
+
+    const freedBytes = this.#server.log.bytes
+    await this.#eraseEverything()
+    this.#alarm.forget()
+    await this.#budget.release(freedBytes)
+  }
+
+  /** Closes the sockets, and leaves the object as if it had never been used. */
+  #eraseEverything(): Promise<void> {
+    return this.ctx.blockConcurrencyWhile(async () => {
+      for (const socket of this.sockets.all.keys()) {
+        this.sockets.close(socket, 'edge-busy')
+      }
+
+      await deleteEverything(this.ctx.storage)
+      this.#server = this.#createServer()
+    })
+  }
+}
+
+/**
+ * Returns what the other members see of the socket's user. In a room's document, that is the id and
+ * the claims in `lease.user`. Elsewhere it is only the user id from the socket's token.
+ */
+function describeUser(lease: Lease | undefined): ShownUser {
+  const shown: ShownUser = JSON.parse(lease?.user || '{}')
+  return { userId: shown.userId ?? lease?.grant?.userId, claims: shown.claims }
+}

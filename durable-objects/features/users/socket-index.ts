@@ -1,0 +1,156 @@
+// Lists the Durable Objects (rooms, documents and so on) in which each user may have sockets, so
+// that a revocation can reach them.
+//
+// A user's list is one row, which is written only when an object is new to it. Objects do not
+// report that a socket has closed, so returning to the same rooms and documents writes nothing.
+// Instead, we run a survey when the list is full and at each revocation: we call the objects, and
+// drop those that answer that they have no socket.
+//
+// Invariant: once we have told an object that a socket's token is valid, that object stays on the
+// user's list for as long as it has the socket.
+
+import type { ObjectAddress, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import type { Remote } from '../../../protocol/core/edge/service-object.ts'
+import { OBJECTS_PER_USER_MAX } from '../../../protocol/features/users/limits.ts'
+import { logFailure } from '../../core/log-failure.ts'
+import { retryOnce } from '../../core/object-calls.ts'
+
+/** How many objects of a full list are asked whether they still belong on it. */
+const SAMPLE_SIZE = 32
+/** This is shorter than the time for which the Worker waits for us. */
+const CALL_TIMEOUT_MS = 8_000
+
+type SocketObject = Remote<SocketHolder>
+
+export type ObjectBindings = Readonly<Record<string, { getByName(name: string): SocketObject }>>
+
+/** The call of a survey. It resolves to whether the object still has a socket of the user. */
+type SurveyCall = (object: SocketObject) => Promise<boolean>
+
+type SurveyAnswer = 'in-use' | 'unused' | 'unreachable'
+
+interface Survey {
+  readonly userId: string
+  /**
+   * The objects that have registered a new socket during the survey. They may have answered before
+   * that socket arrived, so they must stay on the list whatever they said.
+   */
+  readonly withNewSocket: ObjectAddress[]
+}
+
+const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
+
+function includesObject(
+  objects: readonly ObjectAddress[],
+  { binding, name }: ObjectAddress,
+): boolean {
+  return objects.some((object) => object.name === name && object.binding === binding)
+}
+
+export class SocketIndex {
+  readonly #kv: SyncKvStorage
+  readonly #env: ObjectBindings
+  readonly #surveys = new Set<Survey>()
+
+  constructor(kv: SyncKvStorage, env: ObjectBindings) {
+    this.#kv = kv
+    this.#env = env
+  }
+
+  /** Returns false if the user's list is full. */
+  add(userId: string, object: ObjectAddress): boolean {
+    for (const survey of this.#surveys) {
+      if (survey.userId === userId) {
+        survey.withNewSocket.push(object)
+      }
+    }
+
+    const objects = this.#readList(userId)
+    if (includesObject(objects, object)) {
+      return true
+    }
+
+    if (objects.length >= OBJECTS_PER_USER_MAX) {
+      return false
+    }
+
+    this.#kv.put(socketsKey(userId), [...objects, object])
+    return true
+  }
+
+  /**
+   * Asks some of the listed objects whether they still have a socket, and drops those that have
+   * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
+   */
+  async dropUnused(userId: string): Promise<void> {
+    const objects = this.#readList(userId)
+    const start = Math.floor(Math.random() * objects.length)
+    const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
+
+    await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
+  }
+
+  /**
+   * Makes each listed object check the user's sockets again. Resolves to the number of objects that
+   * could not be reached.
+   */
+  async recheck(user: RevokedUser): Promise<number> {
+    const objects = this.#readList(user.userId)
+    const answers = await this.#survey(user.userId, objects, (object) =>
+      object.recheckSockets(user),
+    )
+
+    return answers.filter((answer) => answer === 'unreachable').length
+  }
+
+  /** Deletes the user's list. A socket that renews its lease puts its object back on it. */
+  forget(userId: string): void {
+    this.#kv.delete(socketsKey(userId))
+  }
+
+  /** Calls the objects, and drops those that have no socket. An unreachable one stays listed. */
+  async #survey(
+    userId: string,
+    objects: readonly ObjectAddress[],
+    call: SurveyCall,
+  ): Promise<SurveyAnswer[]> {
+    const survey: Survey = { userId, withNewSocket: [] }
+
+    this.#surveys.add(survey)
+    const answers = await Promise.all(objects.map((object) => this.#ask(object, call)))
+    this.#surveys.delete(survey)
+
+    const unused = objects
+      .filter((_, index) => answers[index] === 'unused')
+      .filter((object) => !includesObject(survey.withNewSocket, object))
+
+    if (unused.length > 0) {
+      const remaining = this.#readList(userId).filter((object) => !includesObject(unused, object))
+      this.#kv.put(socketsKey(userId), remaining)
+    }
+
+    return answers
+  }
+
+  async #ask({ binding, name }: ObjectAddress, call: SurveyCall): Promise<SurveyAnswer> {
+    // The feature of this object may have been switched off since.
+    const namespace = this.#env[binding]
+    if (namespace === undefined) {
+      return 'unused'
+    }
+
+    try {
+      const calling = retryOnce(() => call(namespace.getByName(name)))
+      const answer = calling.then((hasSockets): SurveyAnswer => (hasSockets ? 'in-use' : 'unused'))
+      return await withDeadline(answer, CALL_TIMEOUT_MS, () => 'unreachable' as const)
+    } catch (error) {
+      logFailure(`could not ask ${binding} about a user's sockets`, error)
+      return 'unreachable' // This makes a revocation fail, so that its caller repeats it.
+    }
+  }
+
+  #readList(userId: string): ObjectAddress[] {
+    return this.#kv.get(socketsKey(userId)) ?? []
+  }
+}

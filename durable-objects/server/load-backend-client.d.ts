@@ -1,5 +1,0 @@
-// The types of load-backend-client.js.
-
-import type { BackendHost, JobRunner } from '../../protocol/server/backend-host.ts'
-
-export declare function loadBackendClient(host: BackendHost): Promise<JobRunner>

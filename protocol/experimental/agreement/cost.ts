@@ -1,0 +1,60 @@
+// Estimates what an agreement costs to store, so that the edge can charge it to its storage budget.
+//
+// An agreement is a log of decisions, each of which sets a key to a value. A member proposes a
+// decision, and the members vote on it. The proposal is charged for the whole decision up front, so
+// the votes that follow never have to draw on the budget.
+
+import { SIZES } from '../../core/crypto/suite.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../core/edge/budget/limits.ts'
+import type { Cost } from '../../core/edge/budget/machine.ts'
+import type { Epoch } from './epoch.ts'
+import type { Message } from './types.ts'
+
+const longTermCost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
+  rows,
+  bytes,
+  retentionDays: ASSUMED_LIFETIME_DAYS,
+})
+
+/**
+ * Charged when the first peer connects. It covers the fixed records of a new agreement, such as the
+ * edge's signing key and an entry in the backup catalog.
+ */
+export const NEW_AGREEMENT_COST = longTermCost({ rows: 8, bytes: 24_576 })
+
+/** Charged when a peer then sends the *founding* proposal, which creates the agreement. */
+export function costOfFounding(frameBytes: number): Cost {
+  return longTermCost({ rows: 1, bytes: frameBytes })
+}
+
+/**
+ * The database rows that one decision may write. This includes the rows that are stored during the
+ * vote and deleted after it.
+ */
+const DECISION_ROWS = 16
+/** A decided value is stored twice: in the log, and as the current value of its key. */
+const COPIES_OF_VALUE = 2
+
+/**
+ * Returns the cost of a message, or undefined if it causes no extra writes. `epoch` describes the
+ * current members, and how many of their votes a decision needs.
+ */
+export function costOfMessage(
+  message: Message,
+  frameBytes: number,
+  epoch: Epoch,
+): Cost | undefined {
+  const storedBytes = COPIES_OF_VALUE * frameBytes
+
+  if (message.kind === 'proposal') {
+    const votesBytes = epoch.quorum * SIZES.signature
+    return longTermCost({ rows: DECISION_ROWS, bytes: storedBytes + votesBytes })
+  }
+
+  // A member uploads a decision that was made without the edge. The frame includes the votes.
+  if (message.kind === 'certificate' && message.phase === 'commit') {
+    return longTermCost({ rows: DECISION_ROWS, bytes: storedBytes })
+  }
+
+  return undefined
+}

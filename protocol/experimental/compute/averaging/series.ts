@@ -1,0 +1,265 @@
+// Runs this peer's side of all calls of `average` for one vector, which is identified by its *tag*.
+//
+// A call first asks one peer, the coordinator, for a group (group-request.ts). It then runs a round
+// with that group (round.ts), and asks for a new group if the round fails.
+//
+// With compression, peers exchange only their changes since the previous average, the *base*. The
+// series keeps the base between calls, and serves it to peers that join. Without compression, they
+// exchange whole vectors, and there is no base.
+
+import { NO_BYTES } from '../../../core/base/units.ts'
+import { type Frame, NO_BASE_HASH } from '../frames.ts'
+import { AVERAGE_ATTEMPTS_MAX } from '../limits.ts'
+import { viewAsBytes } from './compression.ts'
+import { EarlyValues } from './early-values.ts'
+import { GroupRequest } from './group-request.ts'
+import { deinterleave, interleave } from './interleave.ts'
+import { Round } from './round.ts'
+import type { Base } from './start-exchange.ts'
+import type { AveragingContext, Compression, FrameForMember, Vector } from './types.ts'
+
+interface AwaitingGroup {
+  readonly kind: 'awaitingGroup'
+  readonly request: GroupRequest
+  readonly earlyValues: EarlyValues
+}
+
+type CallState = AwaitingGroup | { readonly kind: 'inRound'; readonly round: Round }
+
+interface Call {
+  /** The application's vector. If it is to be compressed, its values are interleaved. */
+  readonly vector: Vector
+  readonly beganAtMs: number
+  attempts: number
+  sentBytes: number
+  state: CallState
+}
+
+export class Series {
+  readonly #context: AveragingContext
+  readonly #tag: string
+  readonly #compression: Compression
+  /**
+   * The current base and the previous one. We retain the previous base because a new peer may still
+   * request it.
+   */
+  #bases: readonly Base[] = []
+  /**
+   * The part of our last contribution that did not reach the average, because compression dropped
+   * it or it arrived late. It is added to our next contribution.
+   */
+  #residual: Vector | undefined
+  /** Peers that have downloaded the base in this round. Each may do so only once. */
+  readonly #servedPeers = new Set<string>()
+  #lastRoundNumber = 0
+  #call: Call | undefined
+
+  constructor(context: AveragingContext, tag: string, compression: Compression) {
+    this.#context = context
+    this.#tag = tag
+    this.#compression = compression
+  }
+
+  get wakeAtMs(): number {
+    if (this.#call === undefined) {
+      return Infinity
+    }
+
+    const { state } = this.#call
+    return state.kind === 'inRound' ? state.round.wakeAtMs : state.request.wakeAtMs
+  }
+
+  // ---- inputs -----------------------------------------------------------------------------------
+
+  begin(values: Vector): void {
+    // Compressed rounds scale down any segment of the vector that changes unusually fast. We mix
+    // the values first, so that the segments of an honest vector all change at a similar rate.
+    const vector = this.#compression === 'none' ? values : interleave(values)
+    this.#call = {
+      vector,
+      beganAtMs: this.#context.nowMs,
+      attempts: 1,
+      sentBytes: 0,
+      state: this.#requestGroup(vector),
+    }
+  }
+
+  abort(): void {
+    const state = this.#call?.state
+    if (state?.kind === 'awaitingGroup') {
+      state.request.cancel()
+    }
+
+    this.#call = undefined
+  }
+
+  /** Returns false if the frame is stale or unexpected. */
+  receive(from: string, frame: FrameForMember): boolean {
+    const call = this.#call
+    if (frame.kind === 'baseRequest') {
+      this.#serveBase(from, frame.baseHash)
+      return true
+    }
+
+    // Between calls, we expect only a coordinator's reply to a request that we have cancelled.
+    if (call === undefined) {
+      return frame.kind === 'coordinatorAlive'
+    }
+
+    const { state } = call
+    switch (frame.kind) {
+      case 'coordinatorAlive':
+        if (state.kind === 'awaitingGroup') {
+          state.request.noteHeartbeat(from)
+        }
+        return true
+
+      case 'group':
+        return state.kind === 'awaitingGroup' && this.#joinGroup(call, state, from, frame)
+
+      case 'values':
+        if (state.kind === 'awaitingGroup') {
+          return state.earlyValues.add(from, frame)
+        }
+        return state.round.receiveValues(from, frame)
+
+      case 'baseData':
+        return state.kind === 'inRound' && state.round.receiveBase(from, frame.data)
+    }
+  }
+
+  /** Passes on the answer to a `hash` effect, which the current round has emitted. */
+  onHashComputed(vector: Vector, hash: string): void {
+    if (this.#call?.state.kind === 'inRound') {
+      this.#call.state.round.onHashComputed(vector, hash)
+    }
+  }
+
+  /** Makes whatever progress the latest input or the passage of time allows. */
+  advance(): void {
+    const call = this.#call
+    if (call?.state.kind === 'inRound') {
+      this.#advanceRound(call, call.state.round)
+    }
+
+    // This includes the new request after a round that has just failed.
+    if (call?.state.kind === 'awaitingGroup') {
+      call.state.request.advance()
+    }
+  }
+
+  #requestGroup({ length }: Vector): AwaitingGroup {
+    const request = new GroupRequest(this.#context, {
+      tag: this.#tag,
+      lastRound: this.#lastRoundNumber,
+      vectorLength: length,
+      isExact: this.#compression === 'none',
+      baseHash: this.#bases[0]?.hash ?? NO_BASE_HASH,
+    })
+
+    return { kind: 'awaitingGroup', request, earlyValues: new EarlyValues(length) }
+  }
+
+  // ---- running a round --------------------------------------------------------------------------
+
+  /** Starts a round with the group. Returns false if the group is stale or invalid. */
+  #joinGroup(
+    call: Call,
+    { request, earlyValues }: AwaitingGroup,
+    from: string,
+    group: Frame<'group'>,
+  ): boolean {
+    const { self } = this.#context
+    const names = new Set(group.members.map(({ peer }) => peer))
+
+    if (!request.isAnsweredBy(from, group)) {
+      return false
+    }
+
+    const hasDuplicates = names.size < group.members.length
+    const discardsOurBase = this.#bases.length > 0 && group.baseHash === NO_BASE_HASH
+    if (!names.has(self) || hasDuplicates || discardsOurBase) {
+      return false
+    }
+
+    request.onAnswered(from)
+
+    const round = new Round(this.#context, {
+      group,
+      compression: this.#compression,
+      vector: call.vector,
+      bases: this.#bases,
+      residual: this.#residual,
+      send: (to, frame) => this.#send(to, frame),
+    })
+    for (const early of earlyValues.frames) {
+      round.receiveValues(early.from, early.frame)
+    }
+
+    call.state = { kind: 'inRound', round }
+    this.#servedPeers.clear()
+    return true
+  }
+
+  #advanceRound(call: Call, round: Round): void {
+    const status = round.advance()
+    switch (status.kind) {
+      case 'failed':
+        return this.#retry(call)
+
+      case 'exactMean':
+        return this.#resolve(call, round, status.mean)
+
+      case 'newBase':
+        this.#bases = [status.base, ...this.#bases.slice(0, 1)]
+        this.#residual = status.residual
+        return this.#resolve(call, round, deinterleave(status.base.vector))
+    }
+  }
+
+  #retry(call: Call): void {
+    if (call.attempts < AVERAGE_ATTEMPTS_MAX) {
+      call.attempts++
+      call.state = this.#requestGroup(call.vector)
+    } else {
+      this.#call = undefined
+      this.#context.emit({ kind: 'reject', tag: this.#tag })
+    }
+  }
+
+  #resolve({ sentBytes, beganAtMs }: Call, { group, schedule }: Round, vector: Vector): void {
+    this.#call = undefined
+    this.#lastRoundNumber = group.round
+
+    const report = {
+      roundNumber: group.round,
+      peerCount: group.members.length,
+      sentBytes,
+      durationMs: this.#context.nowMs - beganAtMs,
+      schedule,
+    }
+
+    this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
+  }
+
+  /** Sends a base to a peer that has requested it, or no data if we cannot or will not. */
+  #serveBase(peer: string, hash: string): void {
+    const isRepeat = this.#servedPeers.has(peer)
+    const base = isRepeat ? undefined : this.#bases.find((known) => known.hash === hash)
+
+    this.#servedPeers.add(peer)
+    this.#send(peer, {
+      kind: 'baseData',
+      tag: this.#tag,
+      data: base === undefined ? NO_BYTES : viewAsBytes(base.vector),
+    })
+  }
+
+  #send(to: string, frame: Frame<'values' | 'baseData'>): void {
+    if (this.#call !== undefined) {
+      this.#call.sentBytes += frame.data.length
+    }
+
+    this.#context.emit({ kind: 'send', to, frame })
+  }
+}

@@ -1,0 +1,192 @@
+// Decides when a room's key is rotated after a user has lost access. The pure functions here go by
+// a record (`KeyHolder`) of the key that the server last gave that user.
+//
+// A rotation costs every other user of the room a request, and permanently adds about 7 kB to the
+// document's member list, so one user must not be able to cause many. Each rotation therefore adds
+// to the user's debt in that room, which the passing of time pays off. Too much debt first delays
+// the rotations that can wait, and then the user's next key. Across rooms, the limit is the user's
+// daily storage budget, which is charged when the user asks for the next key.
+
+import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
+import type { GroupRole } from '../documents/entry.ts'
+import type { RoomKeyName } from '../documents/room-key.ts'
+
+/** The time that pays off the debt of one rotation. */
+export const ROTATION_INTERVAL_MS = 6 * HOUR_MS
+/** When a user's new tokens allow less, this many rotations in a row happen without delay. */
+export const UNDELAYED_ROTATIONS_MAX = 3
+/** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
+export const UNPAID_ROTATIONS_MAX = 10
+/** A rotation that is only a precaution waits this long, so that a room needs few of them. */
+export const PRECAUTION_DELAY_MS = 7 * DAY_MS
+
+/** One user's record in one room. `role` is the highest that it was given in that generation. */
+export interface KeyHolder extends RoomKeyName {
+  /**
+   * Set once this user has caused that generation to be rotated. A `rotation` adds to its debt.
+   * A `precaution` is free, and waits for `PRECAUTION_DELAY_MS`.
+   */
+  readonly caused: 'precaution' | 'rotation' | undefined
+  /** The user's debt, stored as the time at which it is paid off. */
+  readonly paidUntilMs: number
+  /**
+   * Someone who has stolen a login may run up the user's debt. Once all logins have been ended, the
+   * real user may therefore owe twice as much as usual. This is true until that debt is paid off.
+   */
+  readonly isRecovering: boolean
+}
+
+/** Why a user's tokens were revoked. Only `logins-ended` is certain to shut a thief out. */
+export type RevocationCause = 'signed-out' | 'device-removed' | 'logins-ended'
+
+export type AccessChange =
+  | { readonly kind: 'revoked'; readonly cause: RevocationCause }
+  /** The user has shown a token that allows this role in the room. */
+  | { readonly kind: 'newToken'; readonly role: GroupRole | 'none' }
+  /**
+   * A client of the user asks for the reader's key, and says that its last key was a reader's too.
+   * If the user was given the writer's key, another client got it, such as a second tab.
+   */
+  | { readonly kind: 'readOnlyClient' }
+
+/** Returns the time at which the debt has fallen to that of this many rotations. */
+function debtFallsToAtMs(paidUntilMs: number, rotations: number): number {
+  return paidUntilMs - rotations * ROTATION_INTERVAL_MS
+}
+
+function chargeRotation(holder: KeyHolder, nowMs: number): KeyHolder {
+  const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
+  return { ...holder, caused: 'rotation', paidUntilMs }
+}
+
+/** True if the two records say the same, so that the newer one need not be stored. */
+export function isSameRecord(one: KeyHolder, other: KeyHolder): boolean {
+  return (
+    one.generation === other.generation &&
+    one.role === other.role &&
+    one.caused === other.caused &&
+    one.paidUntilMs === other.paidUntilMs &&
+    one.isRecovering === other.isRecovering
+  )
+}
+
+/** Returns the user's record once it has been given a key. */
+export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): KeyHolder {
+  const { generation, role } = key
+  if (before?.generation !== generation) {
+    const { paidUntilMs = 0, isRecovering = false } = before ?? {}
+    return { generation, role, caused: undefined, paidUntilMs, isRecovering }
+  }
+
+  const isPromotion = role === 'write' && before.role === 'read'
+  return isPromotion ? { ...before, role } : before
+}
+
+/** Returns how long the user must wait for a key, or 0. */
+export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): number {
+  const unpaidMax = holder?.isRecovering ? 2 * UNPAID_ROTATIONS_MAX : UNPAID_ROTATIONS_MAX
+  const allowedAtMs = debtFallsToAtMs(holder?.paidUntilMs ?? 0, unpaidMax)
+  return Math.max(0, allowedAtMs - nowMs)
+}
+
+/** True if the user has caused a rotation, and that rotation has since taken place. */
+export function owesStorageCharge(
+  holder: KeyHolder | undefined,
+  currentGeneration: string | undefined,
+) {
+  return holder?.caused !== undefined && holder.generation !== currentGeneration
+}
+
+/** True if the record can be deleted, because its key is out of use and its debt is paid off. */
+export function isObsolete(
+  holder: KeyHolder,
+  currentGeneration: string | undefined,
+  nowMs: number,
+) {
+  return holder.generation !== currentGeneration && holder.paidUntilMs <= nowMs
+}
+
+export interface ChangeOutcome {
+  /** The user's record after the change. */
+  readonly holder: KeyHolder
+  /** Undefined if the change makes no further rotation due. */
+  readonly rotateAtMs?: number
+}
+
+/**
+ * Decides whether a change of the user's access makes a rotation due, and when. `currentGeneration`
+ * is that of the room's key, or undefined if the server has none on record.
+ */
+export function afterChange(
+  before: KeyHolder,
+  change: AccessChange,
+  currentGeneration: string | undefined,
+  nowMs: number,
+): ChangeOutcome {
+  const holder = updateRecovery(before, change, nowMs)
+
+  const hasCurrentKey = holder.generation === currentGeneration
+  if (!hasCurrentKey || mayKeepKey(holder, change)) {
+    return { holder }
+  }
+
+  switch (change.kind) {
+    case 'revoked':
+      return change.cause === 'signed-out'
+        ? rotateAsPrecaution(holder, nowMs)
+        : rotateAtOnce(holder, nowMs)
+    case 'newToken':
+      return rotateWhenAffordable(holder, nowMs)
+    case 'readOnlyClient':
+      return rotateAsPrecaution(holder, nowMs)
+  }
+}
+
+/** A recovery begins when all logins of a user in debt are ended, and lasts as long as the debt. */
+function updateRecovery(holder: KeyHolder, change: AccessChange, nowMs: number): KeyHolder {
+  const endsAllLogins = change.kind === 'revoked' && change.cause === 'logins-ended'
+  const isInDebt = holder.paidUntilMs > nowMs
+  const isRecovering = isInDebt && (holder.isRecovering || endsAllLogins)
+
+  return isRecovering === holder.isRecovering ? holder : { ...holder, isRecovering }
+}
+
+/**
+ * An honest client forgets its key when it signs out, and a read-only one has no writer's key. We
+ * cannot verify either, so we rotate eventually, unless a rotation is planned already.
+ */
+function rotateAsPrecaution(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  if (holder.caused !== undefined) {
+    return { holder }
+  }
+
+  return { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
+}
+
+/** A thief may have the key, so we rotate however large the user's debt is. */
+function rotateAtOnce(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  const isAlreadyCharged = holder.caused === 'rotation'
+  return { holder: isAlreadyCharged ? holder : chargeRotation(holder, nowMs), rotateAtMs: nowMs }
+}
+
+/** The new token merely allows less, so the rotation can wait until the debt is small enough. */
+function rotateWhenAffordable(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  if (holder.caused === 'rotation') {
+    return { holder }
+  }
+
+  const charged = chargeRotation(holder, nowMs)
+  const affordableAtMs = debtFallsToAtMs(charged.paidUntilMs, UNDELAYED_ROTATIONS_MAX)
+  return { holder: charged, rotateAtMs: Math.max(nowMs, affordableAtMs) }
+}
+
+function mayKeepKey(holder: KeyHolder, change: AccessChange): boolean {
+  switch (change.kind) {
+    case 'revoked':
+      return false
+    case 'newToken':
+      return change.role === 'write' || change.role === holder.role
+    case 'readOnlyClient':
+      return holder.role === 'read'
+  }
+}

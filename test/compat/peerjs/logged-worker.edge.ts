@@ -1,7 +1,0 @@
-// The edge Worker, modified to log a line whenever a PeerJS object runs.
-
-import { CompatObject as Original } from '../../../workers/index.ts'
-import { loggedObject } from '../../support/edge/logged-object.ts'
-
-export { default } from '../../../workers/index.ts'
-export const CompatObject = loggedObject(Original)

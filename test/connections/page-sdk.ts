@@ -1,9 +1,0 @@
-// The exports of `waypost/experimental/network` that test pages can use through their global `sdk`.
-
-import type * as Connections from '../../client/connections/index.ts'
-
-export { configure, hold, joinOverlay } from '../../client/connections/index.ts'
-
-declare global {
-  interface PageFeatures extends Pick<typeof Connections, 'configure' | 'hold' | 'joinOverlay'> {}
-}

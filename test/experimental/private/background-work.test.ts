@@ -1,0 +1,52 @@
+// Tests that the background work of private routes reports its failures, and goes on after them.
+
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import type { FeatureHost } from '../../../client/core/index.ts'
+import { Directory } from '../../../client/experimental/private/directory.ts'
+import { EdgeClock } from '../../../client/experimental/private/edge-clock.ts'
+
+const TICK_MS = 1_000
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] })
+})
+afterEach(() => {
+  vi.useRealTimers()
+})
+
+function stubHost(edge: object = {}) {
+  const onFailure = vi.fn()
+  const host = { edge, report: { failure: () => onFailure } } as unknown as FeatureHost
+
+  return { host, onFailure, closing: new AbortController() }
+}
+
+it('repeats periodic work that has thrown synchronously', async () => {
+  const { host, onFailure, closing } = stubHost()
+  const error = new Error('at once')
+  const work = vi.fn().mockImplementationOnce(() => {
+    throw error
+  })
+
+  new EdgeClock(host, closing.signal, TICK_MS).every(1, work)
+  await vi.advanceTimersByTimeAsync(2.5 * TICK_MS)
+  closing.abort()
+
+  expect(work).toHaveBeenCalledTimes(3)
+  expect(onFailure).toHaveBeenCalledExactlyOnceWith(error)
+})
+
+it('reports why the list of hops could not be read, while it keeps trying', async () => {
+  const error = new Error('no answer')
+  const fetch = vi.fn().mockRejectedValue(error)
+  const { host, onFailure, closing } = stubHost({ fetch })
+
+  const opening = Directory.open(host, closing.signal).catch((reason: unknown) => reason)
+  await vi.advanceTimersByTimeAsync(0)
+  closing.abort()
+  await vi.runOnlyPendingTimersAsync()
+
+  expect(await opening).toBe(error)
+  expect(fetch).toHaveBeenCalledTimes(2)
+  expect(onFailure).toHaveBeenCalledExactlyOnceWith(error)
+})

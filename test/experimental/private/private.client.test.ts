@@ -1,0 +1,155 @@
+// Tests `waypost/experimental/private` in Node against a real edge, with nine hops that are also
+// users, and thirteen more users. The tests share this network and run concurrently, because each
+// one waits for many ticks.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { openPrivateRoutes, type PrivateRoutesOptions } from '../../../client/experimental/private/index.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { codeOf } from '../../support/clients.ts'
+import type { ConnectOptions } from '../../support/connect.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './peers.ts'
+
+/** The timeout is long because a busy machine misses ticks, which causes messages to be resent. */
+const PATIENT = { timeoutMs: 200_000 }
+const until = (check: () => void) =>
+  vi.waitFor(check, { timeout: PATIENT.timeoutMs, interval: 200 })
+const folder = mkdtempSync(join(tmpdir(), 'waypost-private-'))
+const peers: PrivatePeer[] = []
+let edge: LocalEdge
+let restoreEncryption: () => void
+
+async function open(options: PrivateRoutesOptions = { hop: false }, how?: ConnectOptions) {
+  const peer = await openPeer(edge.url, options, how)
+  peers.push(peer)
+  return peer
+}
+
+beforeAll(async () => {
+  restoreEncryption = await replaceEncryption()
+
+  // The key lifetime is short, so that keys are rotated during the tests.
+  edge = await LocalEdge.start({
+    vars: { PRIVATE_TICK_MS: 800, TEST_PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
+  })
+
+  for (let i = 0; i < 9; i++) {
+    await open({})
+  }
+})
+afterAll(async () => {
+  await Promise.all(peers.map(({ waypost }) => waypost.close()))
+  await edge?.stop()
+  restoreEncryption()
+  rmSync(folder, { recursive: true, force: true })
+})
+
+it('refuses to send when there are too few users, instead of taking a less private route', {
+  timeout: 250_000,
+}, async () => {
+  const [ada, bob] = peers as [PrivatePeer, PrivatePeer]
+  const to = await bob.routes.address(PATIENT)
+  await until(() =>
+    expect(ada.routes.status()).toMatchObject({ hops: 9, users: 9, isReady: false }),
+  )
+  await expect(ada.tips.send('too early', { to, timeoutMs: 4_000 })).rejects.toMatchObject({
+    code: 'too-few-peers',
+    message: expect.stringMatching(
+      /^Private routes need 9 hops and 20 users, but the network has 9 and \d$/,
+    ),
+    hint: 'Set `hop: true` on computers that stay online.',
+  })
+
+  expect(bob.received).toEqual([])
+  expect(
+    peers
+      .map(({ routes }) => routes.status().layer)
+      .sort()
+      .join(),
+  ).toMatch(/^(delivery,){3}(entry,){3}(middle,?){3}$/)
+
+  expect(await (await fetch(`${edge.url}/network/private`)).json()).toEqual({
+    hops: 9,
+    users: expect.any(Number),
+  })
+})
+
+describe('private routes with enough peers', { concurrent: true, timeout: 400_000 }, () => {
+  const user = (number: number) => peers[9 + number] as PrivatePeer
+  beforeAll(async () => {
+    for (let i = 0; i < 13; i++) {
+      await open({ hop: false, shareAddress: true })
+    }
+  })
+
+  it('deliver a message of the maximum size once, and let the recipient reply by peer id', async () => {
+    const [ada, bob] = [user(0), user(1)]
+    const text = 'x'.repeat(6_950)
+    await ada.tips.send(text, { to: await bob.routes.address(PATIENT), ...PATIENT })
+    await until(() => expect(bob.received).toMatchObject([{ text, from: ada.waypost.id }]))
+    expect(await bob.tips.request('and you?', { to: ada.waypost.id, ...PATIENT })).toBe('AND YOU?')
+    expect([ada.received.length, bob.received.length]).toEqual([1, 1])
+  })
+
+  it('leave a message in the mailbox of a peer that is offline', async () => {
+    const carol = await open({ hop: false }, persistedIn(folder, 'carol'))
+    const to = await carol.routes.address(PATIENT)
+    await carol.waypost.close()
+    expect(await user(2).tips.send('while you were out', { to, ...PATIENT })).toMatchObject({
+      via: 'mailbox',
+    })
+    const back = await open({ hop: false }, persistedIn(folder, 'carol'))
+    await until(() =>
+      expect(back.received).toMatchObject([
+        { text: 'while you were out', from: user(2).waypost.id, via: 'mailbox' },
+      ]),
+    )
+  })
+
+  it('reach a room member by its id, and change the access key when that member is blocked', async () => {
+    const [ada, bob] = [user(3), user(4)]
+    const rooms = [await ada.waypost.room('both').ready, await bob.waypost.room('both').ready]
+    await until(() => expect(rooms[0]?.peers).toHaveLength(1))
+    await rooms[0]?.channel('hello').send('hello', { to: bob.waypost.id })
+    await until(() =>
+      expect(codeOf(ada.tips.send('by id', { to: bob.waypost.id, ...PATIENT }))).resolves.toBe(
+        'none',
+      ),
+    )
+
+    await until(() => expect(bob.received).toMatchObject([{ text: 'by id' }]))
+    const accessKey = async () =>
+      Buffer.from(await bob.routes.address(PATIENT), 'base64url').toString('hex', 64, 96)
+    const before = await accessKey()
+    await bob.waypost.block(ada.waypost.id)
+    await until(async () => expect(await accessKey()).not.toBe(before))
+  })
+
+  it('explain what is wrong with an invalid call', async () => {
+    const [ada, bob] = [user(5), user(6)]
+    const to = await bob.routes.address(PATIENT)
+    expect(await codeOf(ada.tips.send('x'.repeat(7_000), { to }))).toBe('too-large')
+    expect(await codeOf(ada.tips.send('hi', { to: bob.waypost.id }))).toBe('not-found')
+    await expect(ada.tips.send('hi', { to: to.slice(0, 100) })).rejects.toThrow(/not an address/)
+    const expired = toBase64url(Buffer.from(to, 'base64url').fill(0, 1_344))
+    await expect(ada.tips.send('hi', { to: expired })).rejects.toThrow(/has expired/)
+    expect(await codeOf(ada.tips.send('hi', { to, signal: AbortSignal.abort() }))).toBe('aborted')
+    await expect(openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).rejects.toThrow(
+      /already open with another `shareAddress`/,
+    )
+    await expect(openPrivateRoutes(ada.waypost, { hop: 'exit' as 'entry' })).rejects.toThrow(
+      /hop cannot be 'exit'/,
+    )
+    const alone = await open({ hop: false }, { network: 'empty' })
+    const waiting = codeOf(alone.tips.send('hi', { to }))
+    await expect(alone.routes.address({ timeoutMs: 100 })).rejects.toThrow(
+      /but the network has 0 and 0/,
+    )
+    await alone.routes.close()
+    expect(await waiting).toBe('closed')
+    await (await openPrivateRoutes(alone.waypost, { hop: false })).close()
+  })
+})

@@ -1,0 +1,75 @@
+// An object is added to the backup catalog only if its class reports its first write
+// (durable-objects/core/storage-events.ts). This test uses every store in BACKED_UP_STORES as an
+// application would, so it detects any class that omits this report.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { WebsocketProvider } from 'y-websocket'
+import { Doc } from 'yjs'
+import { openAgreement } from '../../../../client/experimental/agreement/index.ts'
+import { openDht } from '../../../../client/dht/index.ts'
+import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
+import { createBackend } from '../../../../client/features/server/index.ts'
+import {
+  BACKED_UP_STORES,
+  type StoredObject,
+  storeName,
+} from '../../../../protocol/features/admin/recovery/catalog.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import { hasMailbox, openMailPeer } from '../../../mail/support/clients.ts'
+import { ADMIN_TOKEN } from '../../../support/cli.ts'
+import { openClient } from '../../../support/clients.ts'
+import { LocalEdge } from '../../../support/local-edge.ts'
+import { CLOSED } from '../../../support/tokens.ts'
+import { newUser, openUser } from '../../../support/users.ts'
+
+const ONLY_WHEN_CLOSED: readonly string[] = ['users', 'BACKENDS']
+
+it('the backup catalog lists an object of every backed-up store after its first write, but not after a read', async () => {
+  const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN, AGREEMENT_ROOMS: 'hall' } })
+  onTestFinished(() => edge.stop())
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-stores-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
+  const listed = async ({ url } = edge) => {
+    const answer = await fetch(`${url}/v1/backup/objects`, { headers })
+    const { objects } = (await answer.json()) as { objects: StoredObject[] }
+    return [...new Set(objects.map(storeName))].sort()
+  }
+
+  const ada = await openClient(edge.url)
+  const room = await ada.room('hall').ready
+  const doc = new Doc()
+  const url = `ws://127.0.0.1:${edge.port}/compat/y-websocket`
+  const provider = new WebsocketProvider(url, 'notes', doc, { disableBc: true })
+  onTestFinished(() => {
+    provider.destroy()
+    doc.destroy()
+  })
+  await new Promise((resolve) => provider.once('sync', resolve))
+  await fetch(`${edge.url}/network/blacklist`, { headers })
+  expect(await listed()).toEqual([])
+
+  doc.getText().insert(0, 'text')
+  await hasMailbox(await openMailPeer(edge.url, { identity: 'bob', directory }))
+  await (await openPrivateDocument(ada, 'notes').ready).attach(new Blob(['a photo']))
+  await (await openDht(ada)).put(Uint8Array.of(1))
+  await openAgreement(room, { members: [ada.id] })
+  const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })
+  await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
+  await expect
+    .poll(() => listed())
+    .toEqual(BACKED_UP_STORES.filter((store) => !ONLY_WHEN_CLOSED.includes(store)).toSorted())
+
+  // Only a closed edge has users and a backend.
+  const closed = await LocalEdge.start({ vars: { ADMIN_TOKEN, ...CLOSED } })
+  onTestFinished(() => closed.stop())
+  await openUser(closed.url, newUser())
+  await expect.poll(() => listed(closed)).toContain('users')
+
+  const backend = createBackend(CLOSED, { edge: closed.url })
+  await backend.editDocument('hall', (doc) => doc.getText().insert(0, 'text'))
+  await expect.poll(() => listed(closed)).toContain('BACKENDS')
+})

@@ -1,0 +1,10 @@
+// Tests the unmodified partysocket client in two Chromium pages, against a real edge. The long run
+// has eight pages.
+
+import { it } from 'vitest'
+import { pagesRun } from '../../../support/compat/pages.ts'
+import { app } from './library.ts'
+
+it('partysocket clients exchange messages, even after a page and the edge are killed', async () => {
+  await pagesRun(app, 2)
+})

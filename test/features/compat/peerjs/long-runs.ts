@@ -1,0 +1,6 @@
+// The long runs for PeerJS: a test with eight pages, 20,000 hostile frames, and slow readers.
+
+import { compatRuns } from '../../../support/compat/shared-runs.ts'
+import { app, wire } from './library.ts'
+
+export const runs = compatRuns(wire, app)

@@ -1,0 +1,35 @@
+// An edge that holds back the checks of new sockets' grants, for first-check.client.test.ts. The
+// route /checks?answer= decides them, and `held` makes them wait.
+
+import { EdgeObject } from '../../../../durable-objects/core/edge-object.ts'
+import type { GrantStatus } from '../../../../protocol/core/access/grant.ts'
+import { sleep } from '../../../../protocol/core/base/promises.ts'
+import edge from '../../../../workers/index.ts'
+
+const POLL_MS = 10
+
+let answer: GrantStatus | 'held' = 'valid'
+
+EdgeObject.features.unshift({
+  name: 'held checks',
+  // An object cannot await a promise that another request resolves, so it polls.
+  async checkGrant() {
+    while (answer === 'held') {
+      await sleep(POLL_MS)
+    }
+
+    return answer
+  },
+})
+
+export default {
+  async fetch(request: Request, env: object, context: ExecutionContext): Promise<Response> {
+    const { pathname, searchParams } = new URL(request.url)
+    if (pathname !== '/checks') {
+      return edge.fetch(request, env as never, context)
+    }
+
+    answer = searchParams.get('answer') as typeof answer
+    return new Response(null, { status: 204 })
+  },
+}

@@ -1,0 +1,36 @@
+// What the shares that wait for a user cost their sender.
+
+import { expect, it } from 'vitest'
+import { ShareList } from '../../../../durable-objects/features/documents/share-list.ts'
+import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
+import type { Budget } from '../../../../protocol/core/edge/budget/budget.ts'
+
+it('charges the bytes of a share once, even if it is put twice at the same time', async () => {
+  const rows = new Map<string, unknown>()
+  const kv = {
+    get: (key: string) => rows.get(key),
+    put: (key: string, value: unknown) => rows.set(key, value),
+    delete: (key: string) => rows.delete(key),
+    list: () => [...rows],
+  }
+  const ctx = { storage: { kv }, waitUntil() {} } as unknown as DurableObjectState
+
+  let chargedBytes = 0
+  const budget = {
+    async pay(_: unknown, { bytes }: { bytes: number }) {
+      chargedBytes += bytes
+    },
+    async release(bytes: number) {
+      chargedBytes -= bytes
+    },
+  }
+
+  const shares = new ShareList(ctx, budget as unknown as Budget, () => {})
+  const document = toBase64url(new Uint8Array(32))
+  const share = { document, sender: 'ada', sealed: Uint8Array.of(1), atMs: 0 }
+  const put = () => shares.put(share, 'local', { isNewObject: false })
+
+  expect(await Promise.all([put(), put()])).toEqual([true, true])
+  shares.delete(document)
+  expect(chargedBytes).toBe(0)
+})

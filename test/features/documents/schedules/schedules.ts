@@ -1,0 +1,40 @@
+// Runs schedules with consecutive seeds. Failing seeds are written to failing-seeds.json, which
+// `npm test` replays.
+
+import { readFileSync, writeFileSync } from 'node:fs'
+import type { LongRun } from '../../../support/long-run.ts'
+import { playDocumentSchedule } from './schedule.ts'
+
+const FILE = new URL('failing-seeds.json', import.meta.url)
+const PRINT_EVERY = 100
+
+export const failingSeeds = (): number[] => JSON.parse(readFileSync(FILE, 'utf8'))
+
+export const schedules: LongRun = {
+  size: 1_000,
+  async run(size, { seed: first, print }) {
+    const faults: string[] = []
+    const before = process.cpuUsage()
+    const counts: Record<string, number> = { schedules: size }
+
+    for (let seed = first; seed < first + size; seed++) {
+      try {
+        for (const [name, count] of Object.entries(await playDocumentSchedule(seed))) {
+          counts[name] = (counts[name] ?? 0) + count
+        }
+      } catch (error) {
+        faults.push(`seed ${seed}: ${error}`)
+        print(`seed ${seed}: ${error}`)
+        writeFileSync(FILE, `${JSON.stringify([...new Set([...failingSeeds(), seed])])}\n`)
+      }
+
+      const played = seed - first + 1
+      if (played % PRINT_EVERY === 0) {
+        print(`${played} of ${size} schedules, ${faults.length} failed`)
+      }
+    }
+
+    const { user, system } = process.cpuUsage(before)
+    return { faults, counts: { ...counts, 'CPU seconds': Math.round((user + system) / 1e6) } }
+  },
+}

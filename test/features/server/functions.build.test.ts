@@ -1,0 +1,87 @@
+// Tests the packaged `waypost/server` in an application's functions, under each command that runs
+// them.
+
+import { mkdirSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { SERVER_USER_ID } from '../../../client/index.ts'
+import { root } from '../../../scripts/paths.ts'
+import { ExampleApp } from '../../examples/example-app.ts'
+import { ServedEdge } from '../../support/served-edge.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { IDENTITY_SECRET, newUser, openUser } from '../../support/users.ts'
+
+const FUNCTIONS = `import { hostMap } from 'waypost/documents'
+import { createBackend, readHostMap } from 'waypost/server'
+export default {
+  async fetch(request, env) {
+    const userId = new URL(request.url).searchParams.get('user')
+    if (userId === null) return new Response(null, { status: 404 })
+
+    const backend = createBackend(env)
+    await backend.send('alerts', 'The build failed', { to: { userId } })
+    await backend.editDocument(userId, (doc) => doc.getArray('cards').push(['Fix it']))
+    const cards = (await backend.readDocument(userId)).getArray('cards')
+
+    const match = { name: 'match', now: Date.now, host: { isSelf: true, term: 1 } }
+    await backend.editDocument(userId, (doc) => hostMap(doc, 'results', match).set('final', 'ada'))
+    const wins = [...readHostMap(await backend.readDocument(userId), 'results').values()]
+
+    return Response.json({ cards, wins, online: await backend.online(userId) })
+  },
+}`
+
+const app = new ExampleApp('chat')
+rmSync(join(app.folder, 'index.html'))
+mkdirSync(join(app.folder, 'site'))
+app.write('site/index.html', '<h1>Hello</h1>')
+app.write('functions.js', FUNCTIONS)
+app.write('.dev.vars', `TOKEN_SECRET="${TOKEN_SECRET}"\nIDENTITY_SECRET="${IDENTITY_SECRET}"\n`)
+afterAll(() => app.remove())
+
+async function expectWorkingBot(origin: string): Promise<void> {
+  const bob = newUser('bob')
+  expect(await (await fetch(origin)).text()).toContain('Hello')
+  const response = await fetch(`${origin}/api/bot?user=${bob}`)
+  expect(await response.text()).toBe(
+    JSON.stringify({ cards: ['Fix it'], wins: ['ada'], online: [] }),
+  )
+
+  const senders: unknown[] = []
+  const waypost = await openUser(`${origin}/edge`, bob)
+  waypost.channel('alerts').on('message', (_, { from }) => senders.push(from.userId))
+  await expect.poll(() => senders).toEqual([SERVER_USER_ID])
+  await waypost.close()
+}
+
+it.for(['dev site', 'dev site --cloud'])('works under `waypost %s`', async (command) => {
+  const { url, stop } = await app.dev(...command.split(' ').slice(1))
+  onTestFinished(async () => {
+    await stop()
+  })
+  await expectWorkingBot(url)
+})
+
+it('works under `waypost serve`', async () => {
+  await using edge = await ServedEdge.start({
+    folder: app.folder,
+    cli: join(root, 'dist/cli/index.js'),
+    args: ['site'],
+    env: { TOKEN_SECRET, IDENTITY_SECRET },
+  })
+
+  await expectWorkingBot(edge.origin)
+  expect(edge.output).not.toContain('Yjs was already imported')
+})
+
+it("a deploy keeps the backend's client out of the script that every isolate compiles", async () => {
+  await app.run('waypost', 'deploy', 'site', '--dry-run')
+  const output = join(app.folder, 'upload')
+  const config = '.waypost/deploy/wrangler.json'
+  await app.run('wrangler', 'deploy', '--dry-run', '--config', config, '--outdir', output)
+
+  const read = (name: string) => readFileSync(join(output, name), 'utf8')
+  expect(read('worker.js').includes('import("./backend-client.js")')).toBe(true)
+  expect(read('worker.js').includes('RTCPeerConnection')).toBe(false)
+  expect(read('backend-client.js').includes('RTCPeerConnection')).toBe(true)
+})

@@ -1,0 +1,374 @@
+// The backend's records of who has which key of a room's document, with the ACLs faked.
+
+import { expect, it, vi } from 'vitest'
+import { ROTATION_RETRY_MS, RoomKeys } from '../../../client/features/server/member/room-keys.ts'
+import type { RoomAcl } from '../../../client/features/server/member/room-log.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
+import type { GroupRole } from '../../../protocol/features/documents/entry.ts'
+import type { RoomKeyName } from '../../../protocol/features/documents/room-key.ts'
+import { UNDELAYED_ROTATIONS_MAX, UNPAID_ROTATIONS_MAX } from '../../../protocol/features/server/key-holders.ts'
+
+const PAYER = 7
+
+class Backend {
+  readonly rows = new Map<string, Uint8Array>()
+  readonly acls = new Map<string, { epoch: number; roles: GroupRole[] }>()
+  readonly unreachable = new Set<string>()
+  readonly connections = { total: 0, open: 0, peak: 0 }
+  readonly safeguarded = new Set<string>()
+  readonly pay = vi.fn(async (_payer: Payer) => {})
+  restoreId = ''
+  nowMs = DAY_MS
+  alarmAtMs = Infinity
+  keys = this.start()
+
+  start(): RoomKeys {
+    return new RoomKeys({
+      host: {
+        store: {
+          read: (from, to, limit) =>
+            [...this.rows.keys()]
+              .filter((key) => key >= from && key < to)
+              .sort()
+              .slice(0, limit)
+              .map((key) => ({ key, bytes: this.rows.get(key) as Uint8Array })),
+          write: (changes) => {
+            for (const [key, value] of changes) {
+              value === undefined ? this.rows.delete(key) : this.rows.set(key, value)
+            }
+          },
+        },
+        safeguard: {
+          addRoom: async (room) => void this.safeguarded.add(room),
+          rooms: async () => [...this.safeguarded],
+        },
+        restoreId: this.restoreId,
+      },
+      nowMs: () => this.nowMs,
+      pay: (payer) => this.pay(payer),
+      wakeAt: (atMs) => {
+        this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
+      },
+      withAcl: (room, work) => this.#connect(room, work),
+      deriveSeed: async ({ generation }, role) => utf8(`${generation} ${role}`),
+    })
+  }
+
+  grant(userId: string, role: GroupRole, room = 'board', denied?: RoomKeyName) {
+    return this.keys.grant({ room, userId, role, denied, payer: PAYER })
+  }
+
+  epochOf(room = 'board'): number | undefined {
+    return this.acls.get(room)?.epoch
+  }
+
+  async ringAlarm(): Promise<void> {
+    this.nowMs = this.alarmAtMs
+    this.alarmAtMs = Infinity
+    await this.keys.rotateDue()
+  }
+
+  async #connect<Result>(room: string, work: (acl: RoomAcl) => Promise<Result>) {
+    if (this.unreachable.has(room)) {
+      throw new Error('unreachable')
+    }
+
+    const state = this.acls.get(room) ?? { epoch: 0, roles: [] }
+    this.acls.set(room, state)
+    const acl: RoomAcl = {
+      get epoch() {
+        return { id: room, generation: `${room} ${state.epoch}`, roles: state.roles }
+      },
+      async addGroup(role) {
+        state.roles = [...new Set([...state.roles, role])]
+      },
+      async rotate() {
+        state.epoch += Math.min(1, state.roles.length)
+        state.roles = []
+      },
+    }
+
+    const { connections } = this
+    connections.total += 1
+    connections.open += 1
+    connections.peak = Math.max(connections.peak, connections.open)
+
+    return work(acl).finally(() => {
+      connections.open -= 1
+    })
+  }
+}
+
+it('gives a room of 1,000 its key, and then the next, with three connections', async () => {
+  const backend = new Backend()
+  const users = Array.from({ length: 1_000 }, (_, index) => `user ${index}`)
+  const first = await Promise.all(users.map((user) => backend.grant(user, 'write')))
+
+  await backend.keys.revokeEverywhere('user 0', 'device-removed')
+  const second = await Promise.all(
+    users.slice(1).map((user) => backend.grant(user, 'write', 'board', first[0])),
+  )
+
+  const seeds = [...first, ...second].map(({ seed }) => seed)
+  expect(new Set(seeds).size).toBe(2)
+  expect(backend.connections.total).toBe(3)
+})
+
+it('forgets the holders of former keys as new users come, but not those of a current key', async () => {
+  const backend = new Backend()
+  await backend.grant('ada', 'write', 'quiet room')
+
+  for (let day = 0; day < 50; day++) {
+    for (let index = 0; index < 20; index++) {
+      await backend.grant(`visitor ${1_000 + 20 * day + index}`, 'write')
+    }
+
+    await backend.keys.revokeEverywhere(`visitor ${1_000 + 20 * day}`, 'device-removed')
+    backend.nowMs += DAY_MS
+  }
+
+  expect(backend.rows.size).toBeLessThan(50)
+
+  await backend.keys.revokeEverywhere('ada', 'device-removed')
+  expect(backend.epochOf('quiet room')).toBe(1)
+})
+
+it("does not forget a user's rotations while they still count", async () => {
+  const backend = new Backend()
+  for (let count = 0; count <= UNPAID_ROTATIONS_MAX; count++) {
+    await backend.grant('mallory', 'write')
+    await backend.keys.revokeEverywhere('mallory', 'device-removed')
+    await backend.grant(`accomplice ${count}`, 'write')
+  }
+
+  await expect(backend.grant('mallory', 'write')).rejects.toMatchObject({ code: 'rate-limited' })
+})
+
+it('rotates all 500 rooms of a revoked user, a few at a time, and no other room', async () => {
+  const backend = new Backend()
+  const rooms = Array.from({ length: 500 }, (_, index) => String(index))
+  for (const room of rooms) {
+    await backend.grant('mallory', 'read', room)
+  }
+
+  await backend.grant('mallory/2', 'write')
+
+  const calls: boolean[] = []
+  for (let call = 0; call < 6; call++) {
+    calls.push((await backend.keys.revokeEverywhere('mallory', 'device-removed')).isDone)
+  }
+
+  expect(calls).toEqual([false, false, false, false, true, true])
+
+  expect(rooms.filter((room) => backend.epochOf(room) !== 1)).toEqual([])
+  expect(backend.epochOf('board')).toBe(0)
+  expect(backend.connections.peak).toBeLessThanOrEqual(4)
+})
+
+it('rejects a revocation that it could not finish, and finishes it after a restart', async () => {
+  const backend = new Backend()
+  await backend.grant('mallory', 'write', 'board')
+  await backend.grant('mallory', 'write', 'plan')
+
+  backend.unreachable.add('plan')
+  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow(
+    'unreachable',
+  )
+  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow(
+    'unreachable',
+  )
+  await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
+  expect(backend.epochOf('board')).toBe(1)
+  expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)
+
+  backend.keys = backend.start()
+  await expect(backend.ringAlarm()).rejects.toThrow('unreachable')
+  backend.unreachable.clear()
+  await backend.ringAlarm()
+  expect(backend.epochOf('plan')).toBe(1)
+
+  await backend.ringAlarm()
+  expect(backend.alarmAtMs).toBe(Infinity)
+})
+
+it('rotates when a writer turns out to be a reader, or a room to be withdrawn', async () => {
+  const backend = new Backend()
+  await backend.grant('bob', 'read')
+  await backend.grant('bob', 'write')
+  await backend.keys.revokeInRoom('stranger', 'board')
+  expect(backend.epochOf()).toBe(0)
+
+  expect(await backend.grant('bob', 'read')).toMatchObject({ generation: 'board 1' })
+  await backend.keys.revokeInRoom('bob', 'board')
+  expect(backend.epochOf()).toBe(2)
+})
+
+it('does not rotate again and again for a user who has a device with each role', async () => {
+  const backend = new Backend()
+  const display = await backend.grant('bob', 'read')
+  const laptop = await backend.grant('bob', 'write')
+  await backend.grant('mallory', 'read')
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
+
+  await backend.grant('bob', 'write', 'board', laptop)
+  await backend.grant('bob', 'read', 'board', display)
+  expect(backend.epochOf()).toBe(1)
+})
+
+it("postpones the rotations of a user who keeps switching tokens, but not another's", async () => {
+  const backend = new Backend()
+  for (let round = 0; round < 100; round++) {
+    await backend.grant('mallory', 'write')
+    await backend.grant('mallory', 'read')
+  }
+
+  expect(backend.epochOf()).toBe(UNDELAYED_ROTATIONS_MAX)
+
+  await backend.ringAlarm()
+  await backend.ringAlarm()
+  expect(backend.epochOf()).toBe(UNDELAYED_ROTATIONS_MAX + 1)
+
+  await backend.grant('bob', 'write')
+  await backend.grant('bob', 'read')
+  expect(backend.epochOf()).toBe(UNDELAYED_ROTATIONS_MAX + 2)
+})
+
+it('never postpones a revocation, and instead makes a user who causes many wait for keys', async () => {
+  const backend = new Backend()
+  for (let round = 0; round <= UNPAID_ROTATIONS_MAX; round++) {
+    await backend.grant('mallory', 'read')
+    await backend.keys.revokeEverywhere('mallory', 'device-removed')
+    expect(backend.epochOf()).toBe(round + 1)
+  }
+
+  await expect(backend.grant('mallory', 'read')).rejects.toMatchObject({ code: 'rate-limited' })
+  backend.nowMs += DAY_MS
+  await expect(backend.grant('mallory', 'read')).resolves.toBeDefined()
+})
+
+it('rotates a key whose holders it has forgotten, after losing its storage or a restore', async () => {
+  const backend = new Backend()
+  await backend.grant('mallory', 'write')
+  const backup = new Map(backend.rows)
+
+  backend.rows.clear()
+  expect(await backend.grant('bob', 'write')).toMatchObject({ generation: 'board 1' })
+
+  backend.rows.clear()
+
+  for (const [key, value] of backup) {
+    backend.rows.set(key, value)
+  }
+
+  backend.nowMs += DAY_MS
+  const outdated = await backend.grant('carol', 'write')
+  expect(await backend.grant('carol', 'write', 'board', outdated)).toMatchObject({
+    generation: 'board 2',
+  })
+})
+
+it('locks out a user who got keys after the backup, and rotates those rooms only once', async () => {
+  const backend = new Backend()
+  await backend.grant('bob', 'write', 'board')
+  const backup = new Map(backend.rows)
+  await backend.grant('mallory', 'write', 'board')
+  await backend.grant('mallory', 'write', 'plan')
+
+  backend.rows.clear()
+
+  for (const [key, value] of backup) {
+    backend.rows.set(key, value)
+  }
+
+  backend.restoreId = 'a restore'
+  backend.keys = backend.start()
+
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
+  expect([backend.epochOf('board'), backend.epochOf('plan')]).toEqual([1, 1])
+
+  await backend.grant('bob', 'write', 'board')
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
+  expect(backend.epochOf('board')).toBe(1)
+})
+
+it('rotates within a week when a device has signed out, once for all who did', async () => {
+  const backend = new Backend()
+  const startMs = backend.nowMs
+
+  for (const userId of ['ada', 'bob', 'mallory']) {
+    await backend.grant(userId, 'write')
+    await backend.keys.revokeEverywhere(userId, 'signed-out')
+    backend.nowMs += DAY_MS
+  }
+
+  expect(backend.epochOf()).toBe(0)
+
+  await backend.ringAlarm()
+  expect([backend.epochOf(), backend.nowMs]).toEqual([1, startMs + 7 * DAY_MS])
+})
+
+it('rotates for a demoted writer who pretends to be a reading device', async () => {
+  const backend = new Backend()
+  await backend.grant('mallory', 'write')
+  await backend.grant('mallory', 'read', 'board', { role: 'read', generation: 'invented' })
+
+  await backend.ringAlarm()
+  expect(backend.epochOf()).toBe(1)
+})
+
+it('gives the owner keys again after a thief has used up the rotations, up to a limit', async () => {
+  const backend = new Backend()
+  const repeatUntilRefused = async (change: 'device-removed' | 'logins-ended') => {
+    let rounds = 0
+    while (rounds < 100 && (await backend.grant('ada', 'write').catch(() => undefined))) {
+      await backend.keys.revokeEverywhere('ada', change)
+      rounds += 1
+    }
+
+    return rounds
+  }
+
+  expect(await repeatUntilRefused('device-removed')).toBe(UNPAID_ROTATIONS_MAX + 1)
+  await backend.keys.revokeEverywhere('ada', 'logins-ended')
+  expect(await repeatUntilRefused('logins-ended')).toBe(UNPAID_ROTATIONS_MAX)
+})
+
+it('makes the user who caused a rotation pay for the next key, and nobody else', async () => {
+  const backend = new Backend()
+  const chargedFor = async (userId: string) => {
+    backend.pay.mockClear()
+    await backend.grant(userId, 'read')
+    return backend.pay.mock.calls.flat()
+  }
+
+  expect(await chargedFor('bob')).toEqual([PAYER])
+  expect(await chargedFor('mallory')).toEqual([])
+
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
+  expect(await chargedFor('bob')).toEqual([])
+  expect(await chargedFor('mallory')).toEqual([withReserve(PAYER)])
+  expect(await chargedFor('mallory')).toEqual([])
+})
+
+it('creates no document and hands out no key if the user cannot pay', async () => {
+  const backend = new Backend()
+  backend.pay.mockRejectedValueOnce(new Error('quota'))
+  await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
+  expect(backend.acls.size).toBe(0)
+
+  await backend.grant('bob', 'read')
+  await backend.keys.revokeEverywhere('bob', 'device-removed')
+  backend.pay.mockRejectedValueOnce(new Error('quota'))
+  await expect(backend.grant('bob', 'read')).rejects.toThrow('quota')
+})
+
+it('writes nothing when a user asks for the same key again', async () => {
+  const backend = new Backend()
+  await backend.grant('bob', 'write')
+  const rows = [...backend.rows.values()]
+
+  await backend.grant('bob', 'write')
+  expect([...backend.rows.values()].filter((row) => !rows.includes(row))).toEqual([])
+})

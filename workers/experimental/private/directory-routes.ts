@@ -1,0 +1,141 @@
+// The routes of the hop directory. A private message passes through a chain of peers, the *hops*,
+// and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the
+// whole list, so a request reveals nothing about whom the peer talks to.
+
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { HOP_RECORD_BYTES } from '../../../protocol/experimental/private/crypto/hop-record.ts'
+import {
+  type HopDirectoryService,
+  LAYERS,
+  type Layer,
+  takeCensus,
+  UNKNOWN_ASN,
+} from '../../../protocol/experimental/private/directory.ts'
+import { HOP_USERS_MAX } from '../../../protocol/experimental/private/limits.ts'
+import { paidWrite } from '../../core/budget.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
+import { getAddressOrPrefix } from '../../core/client-address.ts'
+import * as s from '../../core/schema.ts'
+import { getBody } from '../../routing/validation.ts'
+
+/** A hop publishes its current key, and the next one shortly before it changes keys. */
+const RECORDS_MAX = 2
+const REGISTRATION_BYTES_MAX = 20_000
+/**
+ * The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged.
+ */
+export const HOP_ENTRY_COST = { rows: 1, bytes: 0, retentionDays: 1 }
+
+const layer = s.oneOf(LAYERS)
+const record = s.described(
+  "One of the hop's public keys, with its signature (protocol/experimental/private/crypto/hop-record.ts)",
+  s.base64urlBytes(HOP_RECORD_BYTES),
+)
+const ListedHop = s.object(
+  {
+    id: s.peerId,
+    layer,
+    asn: s.count,
+    country: s.text(),
+    users: s.described('How many users the hop says it has', s.count),
+    recordsAtMs: s.described('When the hop last changed its records', s.ms),
+    records: s.list(record),
+  },
+  'ListedHop',
+)
+const HopList = s.object({
+  atMs: s.described("The current time on the edge's clock, which all peers follow", s.ms),
+  frozenAtMs: s.described(
+    'When the edge took this snapshot of the list. All peers get the same one for a while',
+    s.ms,
+  ),
+  tickMs: s.described('The length of a tick, the interval at which messages move', s.count),
+  keyTicks: s.described("For how many ticks a hop's key is valid", s.count),
+  hops: s.list(ListedHop),
+  stored: s.described(
+    'Confirmations of messages that have reached a mailbox. A sender looks for its own among them',
+    s.list(s.base64url),
+  ),
+})
+
+export function getDirectory(c: EdgeContext) {
+  return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
+}
+
+const Registration = s.object({
+  layer: s.optional(layer),
+  users: s.integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
+  records: s.list(record, { minItems: 1, maxItems: RECORDS_MAX }),
+})
+
+export const directoryRoutes: Routes = {
+  'GET /v1/private/hops': {
+    summary: 'List the hops of private routes',
+    access: { right: 'mail', anonymous: true },
+    priority: 'normal',
+    query: {
+      network: s.networkName,
+      since: s.described(
+        'The `frozenAtMs` of the previous response. Older records and confirmations are omitted',
+        s.count,
+      ),
+    },
+    responses: {
+      200: s.json('The hops of the network', HopList),
+    },
+    handler: async (c) => c.json(await getDirectory(c).list(Number(c.req.query('since') ?? 0))),
+  },
+  'POST /v1/private/hops': {
+    summary: 'Register the caller as a hop, or extend its registration',
+    access: { right: 'mail' },
+    query: { network: s.networkName },
+    body: s.json('The hop to register. If `layer` is omitted, the edge chooses one', Registration),
+    bytesMax: REGISTRATION_BYTES_MAX,
+    responses: {
+      200: s.json(
+        'The assigned `layer`, which is absent if the directory has no free slot',
+        s.object({ layer: s.optional(layer) }),
+      ),
+    },
+    errors: { 400: ['malformed'] },
+    handler: registerHop,
+  },
+  'GET /network/private': {
+    summary: 'How many hops and users the private routes of a network have',
+    access: 'viewer',
+    query: { network: s.networkName },
+    responses: {
+      200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })),
+    },
+    async handler(c) {
+      // With a time in the far future, the list comes without records and confirmations.
+      const { hops } = await getDirectory(c).list(Number.MAX_SAFE_INTEGER)
+      return c.json({ hops: hops.length, users: takeCensus(hops).users })
+    },
+  },
+}
+
+async function registerHop(c: EdgeContext): Promise<Response> {
+  const registration = getBody(c, Registration)
+
+  // In local development, the platform reports the same made-up location for every caller.
+  const isLocal = getAddressOrPrefix(c.req.raw) === undefined
+  const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
+  const location = isLocal ? undefined : cf
+  const { asn, country } = location ?? {}
+
+  const peer = {
+    id: peerIdText(c.get('pass').subject),
+    asn: typeof asn === 'number' ? asn : UNKNOWN_ASN,
+    country: typeof country === 'string' ? country : '',
+  }
+
+  const register = () => getDirectory(c).renew(peer, registration)
+
+  // If the directory is full, it assigns no layer and stores nothing, so the write is refunded.
+  const wasStored = (assignedLayer: Layer | undefined) => assignedLayer !== undefined
+  const assignedLayer = await paidWrite(c, HOP_ENTRY_COST, register, wasStored)
+
+  return c.json({ layer: assignedLayer })
+}

@@ -1,0 +1,254 @@
+// Routes for attachments that expire.
+//
+// Attachments that belong to a document have separate routes (workers/features/documents/attachments.ts),
+// which check the document's rules and then use the handlers that this file exports.
+
+import {
+  ATTACHMENT_BUDGET_SCALE,
+  ATTACHMENTS_STORED_BYTES_MAX,
+  getBudgetScale,
+} from '../../../protocol/features/attachments/budget.ts'
+import {
+  ATTACHMENT_BYTES_MAX,
+  ATTACHMENT_ID_BYTES,
+  ATTACHMENT_TTL_DEFAULT_MS,
+  ATTACHMENT_TTL_MAX_MS,
+  CHUNK_BYTES,
+  CHUNK_OVERHEAD_BYTES,
+  chunkCount,
+  sealedLength,
+} from '../../../protocol/features/attachments/limits.ts'
+import {
+  type AttachmentService,
+  FILE_COMPLETE_STATUS,
+  type FileCharge,
+  getAttachment,
+  getAttachmentBudget,
+} from '../../../protocol/features/attachments/service.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import type { Remote } from '../../../protocol/core/edge/service-object.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { getPayer } from '../../core/budget.ts'
+import type { EdgeContext, EdgeFeature, Env, PeerRule } from '../../core/feature.ts'
+import { labels, type MetricsPage } from '../../core/metrics/prometheus.ts'
+import { refuse } from '../../core/refusal.ts'
+import * as s from '../../core/schema.ts'
+
+/** The Durable Object that stores one attachment. */
+type AttachmentObject = Remote<AttachmentService>
+
+interface Bindings extends Env {
+  readonly ATTACHMENT_BUDGET_SCALE?: string | number
+}
+
+const attachmentPath = {
+  attachment: s.described("The attachment's id", s.base64urlBytes(ATTACHMENT_ID_BYTES)),
+}
+const chunkPath = {
+  ...attachmentPath,
+  index: s.integer({ minimum: 0, maximum: chunkCount(ATTACHMENT_BYTES_MAX) - 1 }),
+}
+const NO_CONTENT_RESPONSE = { 204: { description: 'Done' } }
+
+/** These attachments accompany messages, so uploading takes the same right as sending mail. */
+const UPLOADER: PeerRule = { right: 'mail' }
+/** Any peer that the edge has admitted may download, because only the key reveals the content. */
+const ANY_PEER: PeerRule = {}
+
+/** The parts that the routes of both kinds of attachment have in common. */
+export const ATTACHMENT_ROUTES = {
+  put: {
+    description: 'Chunks may be uploaded in any order and at the same time, and may be repeated.',
+    // An overloaded edge refuses low-priority requests first, so uploads make way for messages.
+    priority: 'low',
+    path: chunkPath,
+    query: {
+      network: s.networkName,
+      size: s.described(
+        'The size of the whole file in bytes',
+        s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
+      ),
+    },
+    body: s.bytes('The encrypted chunk'),
+    bytesMax: CHUNK_BYTES + CHUNK_OVERHEAD_BYTES,
+    responses: {
+      [FILE_COMPLETE_STATUS]: { description: 'The edge has the whole file' },
+      204: { description: 'Done, but the file is not complete yet' },
+    },
+    errors: { 404: ['not-found'], 409: ['quota'] },
+  },
+  get: {
+    path: chunkPath,
+    query: { network: s.networkName },
+    responses: { 200: s.bytes('The encrypted chunk') },
+    errors: { 404: ['not-found'] },
+  },
+  delete: {
+    path: attachmentPath,
+    query: { network: s.networkName },
+    responses: NO_CONTENT_RESPONSE,
+  },
+} as const
+
+export const attachments: EdgeFeature = {
+  name: 'attachments',
+  settings: { ATTACHMENT_BUDGET_SCALE },
+  metrics,
+  routes: {
+    'PUT /v1/attachments/:attachment/:index': {
+      ...ATTACHMENT_ROUTES.put,
+      summary: 'Upload a chunk of an attachment that expires',
+      access: UPLOADER,
+      query: {
+        ...ATTACHMENT_ROUTES.put.query,
+        ttlMs: s.described(
+          'How long the attachment is kept',
+          s.integer({
+            minimum: 1,
+            maximum: ATTACHMENT_TTL_MAX_MS,
+            default: ATTACHMENT_TTL_DEFAULT_MS,
+          }),
+        ),
+      },
+      handler: putExpiringChunk,
+    },
+    'GET /v1/attachments/:attachment/:index': {
+      ...ATTACHMENT_ROUTES.get,
+      summary: 'Download a chunk of an attachment that expires',
+      access: ANY_PEER,
+      handler: (c) => readChunk(c, expiringAttachment(c)),
+    },
+    'DELETE /v1/attachments/:attachment': {
+      ...ATTACHMENT_ROUTES.delete,
+      summary: 'Delete an attachment before it expires, as its uploader',
+      access: UPLOADER,
+      errors: { 403: ['not-allowed'] },
+      handler: deleteExpiring,
+    },
+  },
+}
+
+/** Stores the chunk in the request's body. */
+export async function putChunk(
+  c: EdgeContext,
+  attachment: AttachmentObject,
+  ttlMs: number,
+): Promise<Response> {
+  const index = Number(c.req.param('index'))
+  const size = requestedSize(c)
+  const encryptedChunk = c.get('bodyBytes')
+  if (index >= chunkCount(size) || encryptedChunk.length !== sealedLength(size, index)) {
+    return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
+  }
+
+  const result = await attachment.put({
+    ...(await requestedCharge(c)),
+    index,
+    sealed: encryptedChunk,
+    ttlMs,
+    uploader: uploaderName(c),
+  })
+
+  switch (result.kind) {
+    case 'stored':
+      return c.body(null, result.isFileComplete ? FILE_COMPLETE_STATUS : 204)
+    case 'upload-lost':
+      return refuseLostUpload(c)
+    case 'quota':
+      return refuseOverBudget(c, result.problem)
+  }
+}
+
+/** Answers whether the budget covers the whole file, without storing anything. */
+export async function checkBudget(c: EdgeContext, attachment: AttachmentObject): Promise<Response> {
+  const result = await attachment.checkBudget(await requestedCharge(c))
+  return result.kind === 'quota' ? refuseOverBudget(c, result.problem) : c.body(null, 204)
+}
+
+function requestedSize(c: EdgeContext): number {
+  return Number(c.req.query('size') ?? 0)
+}
+
+async function requestedCharge(c: EdgeContext): Promise<FileCharge> {
+  return {
+    fileBytes: requestedSize(c),
+    userId: c.get('userId'),
+    // The payer is the caller's user or network address, whose upload budget is charged.
+    payer: await getPayer(c),
+  }
+}
+
+/** Clients take a 429 to mean that the whole edge is over its quota, so this one uses 409. */
+function refuseOverBudget(c: EdgeContext, problem: string): Response {
+  return refuse(c, 409, 'quota', problem)
+}
+
+export function refuseLostUpload(c: EdgeContext): Response {
+  const advice = 'attach the file again, because an upload must finish within a day'
+  return refuse(c, 404, 'not-found', `the edge no longer has the start of this upload; ${advice}`)
+}
+
+const EXPIRED_OR_DELETED = {
+  code: 'not-found',
+  message: 'the attachment has expired or was deleted; ask its sender to attach the file again',
+}
+
+/** `whyMissing` is the refusal if the edge does not have the whole file. */
+export async function readChunk(
+  c: EdgeContext,
+  attachment: AttachmentObject,
+  whyMissing = EXPIRED_OR_DELETED,
+): Promise<Response> {
+  const encryptedChunk = await attachment.read(Number(c.req.param('index')))
+  if (encryptedChunk === undefined) {
+    return refuse(c, 404, whyMissing.code, whyMissing.message)
+  }
+
+  return c.body(encryptedChunk as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
+}
+
+function expiringAttachment(c: EdgeContext): AttachmentObject {
+  return getAttachment(c.env, c.get('network'), c.req.param('attachment') ?? '')
+}
+
+/**
+ * Returns the name under which an attachment records who may delete it. We use the user id if there
+ * is one, so that the user can still delete it after their peer id has been replaced.
+ */
+function uploaderName(c: EdgeContext): string {
+  const userId = c.get('userId')
+  return userId === undefined ? `peer ${peerIdText(c.get('pass').subject)}` : `user ${userId}`
+}
+
+function putExpiringChunk(c: EdgeContext): Promise<Response> {
+  const ttlMs = Number(c.req.query('ttlMs') ?? ATTACHMENT_TTL_DEFAULT_MS)
+  return putChunk(c, expiringAttachment(c), ttlMs)
+}
+
+async function deleteExpiring(c: EdgeContext): Promise<Response> {
+  if (await expiringAttachment(c).delete(uploaderName(c))) {
+    return c.body(null, 204)
+  }
+
+  return refuse(c, 403, 'not-allowed', 'only its uploader can delete this attachment')
+}
+
+async function metrics(c: EdgeContext, page: MetricsPage): Promise<void> {
+  const scale = getBudgetScale(c.env as Bindings)
+  const bytesByNetwork = [...(await getAttachmentBudget(c.env).storedBytes())]
+  const totalBytes = bytesByNetwork.reduce((sum, [, bytes]) => sum + bytes, 0)
+  const [fullest] = bytesByNetwork.sort(([, one], [, other]) => other - one)
+  const [network, fullestBytes] = fullest ?? [DEFAULT_NETWORK, 0]
+
+  page.gauge('waypost_attachment_bytes', 'Storage that the attachments of all networks take.', [
+    ['', totalBytes],
+  ])
+  page.gauge(
+    'waypost_attachment_fullest_bytes',
+    'Storage of the network with the most attachments.',
+    [[labels({ network }), fullestBytes]],
+  )
+  page.gauge('waypost_attachment_limit_bytes', "Storage that one network's attachments may take.", [
+    ['', ATTACHMENTS_STORED_BYTES_MAX * scale],
+  ])
+}

@@ -1,0 +1,151 @@
+// The edge's feature for shared documents. Its main route opens the socket to a document's Durable
+// Object. A room can have a document of its own, which is open to the users who may join that room.
+
+import type { AttachmentAddress } from '../../../protocol/features/attachments/reference.ts'
+import { DOCUMENT_SCOPE, isForNetwork } from '../../../protocol/core/access/access.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { text } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { offeredJoin } from '../../../protocol/rooms/upgrade-headers.ts'
+import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
+import { valuesWithPrefix } from '../../../protocol/core/wire/subprotocols.ts'
+import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../../protocol/features/documents/frames.ts'
+import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../../protocol/features/documents/limits.ts'
+import { hash } from '../../core/edge-keys.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import { refuseUpgrade } from '../../core/refusal.ts'
+import { socketRequest, socketRoute } from '../../core/sockets.ts'
+import * as s from '../../core/schema.ts'
+import { attachmentRoutes } from './attachments.ts'
+import {
+  DOCUMENT_PATH_SCHEMA,
+  deriveCatalogueId,
+  getLog,
+  getRequestedLog,
+  requestedRoom,
+} from './logs.ts'
+import { shareRoutes } from './shares.ts'
+
+declare module '../../core/feature.ts' {
+  interface EdgeFeature {
+    /** Called when a user has been refused a room's document, whose key it may have. */
+    onRoomDenied?(c: EdgeContext, userId: string, room: string): Promise<void>
+  }
+}
+
+const DOCUMENT_WEBHOOK_URL = text<string>(
+  "URL of the route at which your server [hears that a room's document has changed](guides/server.md#hear-of-changes). The calls are signed with `TOKEN_SECRET`",
+  {
+    default: '',
+    requirement: 'must be a URL like https://example.com/api/changes',
+    parse: (raw) => (raw === '' || (URL.canParse(raw) && /^https?:/.test(raw)) ? raw : undefined),
+  },
+)
+
+/** The parameters and the access rule of the routes that reach into one document. */
+const DOCUMENT_ROUTE = {
+  access: { right: 'join', scope: requiredScope },
+  path: DOCUMENT_PATH_SCHEMA,
+  query: {
+    network: s.networkName,
+    room: s.described("The room's name, if this is a room's document", s.roomName),
+  },
+} as const
+
+export const documents: EdgeFeature = {
+  name: 'documents',
+  objects: { DOCUMENT_LOGS: 'DocumentLog' },
+  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS, DOCUMENT_WEBHOOK_URL },
+  routes: {
+    ...socketRoute('/v1/documents/:id', {
+      summary: 'Open the socket of a shared document',
+      ...DOCUMENT_ROUTE,
+      description:
+        'The pass and the first frame are subprotocols: see protocol/features/documents/README.md.',
+      handler: openLog,
+      onDenied: (c) => reportRoomDenial(c, requestedRoom(c)),
+      findObject: getRequestedLog,
+    }),
+    ...attachmentRoutes(DOCUMENT_ROUTE),
+    ...shareRoutes,
+  },
+  // The catalogue is the only document that the edge can find from an identity.
+  async eraseIdentity(c, peer) {
+    await getLog(c, { id: await deriveCatalogueId(parsePeerId(peer)) }).erase()
+  },
+}
+
+/**
+ * Called when the caller has been refused a room's document. The user may still have the document's
+ * key from earlier, so we notify the features in the background, and one of them can withdraw it.
+ * We skip that if the token is for another network, whose user is someone else even with the same
+ * id.
+ */
+export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
+  // `access` is what the application's `authorize` hook has granted. If the request was refused
+  // before that, we still know what its token says.
+  const access = c.get('access') ?? c.get('tokenAccess') ?? {}
+  const { userId } = access
+  if (userId === undefined || room === undefined || !isForNetwork(access, c.get('network'))) {
+    return
+  }
+
+  const calls = c.get('features').map((feature) => feature.onRoomDenied?.(c, userId, room))
+  c.executionCtx.waitUntil(Promise.all(calls))
+}
+
+/** Erases an attachment for the application's server, which needs no access key. */
+export function eraseDocumentAttachment(
+  c: EdgeContext,
+  { id, document, room }: AttachmentAddress & { readonly document: string },
+): Promise<void> {
+  return getLog(c, { id: document, room }).deleteAttachment(id)
+}
+
+/**
+ * Returns what the caller's token must cover: the room for a room's document, and otherwise the
+ * document itself. Every user may open their own catalogue,
+ * so for that it returns undefined.
+ */
+async function requiredScope(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
+  const room = requestedRoom(c)
+  if (room !== undefined) {
+    return room
+  }
+
+  const id = c.req.param('id')
+  const isOwnCatalogue = id === (await deriveCatalogueId(peer))
+  return isOwnCatalogue ? undefined : DOCUMENT_SCOPE + id
+}
+
+/**
+ * Returns the id that identifies this connection to the document's other members. As in a room, it
+ * is derived from a secret of the client, so that no other client can claim the same id.
+ */
+async function deriveConnectionId(c: EdgeContext): Promise<string> {
+  const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
+  const secret = join?.session ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
+
+  return toBase64url(await deriveSessionId(hash, c.get('pass').subject, secret))
+}
+
+/**
+ * Passes the upgrade to the document's object. The client's first `read` frame travels in a
+ * subprotocol, which saves a round trip.
+ */
+async function openLog(c: EdgeContext): Promise<Response> {
+  const offered = c.req.header('Sec-WebSocket-Protocol')
+  const [encodedRead] = valuesWithPrefix(offered, READ_SUBPROTOCOL_PREFIX)
+  if (encodedRead === undefined) {
+    return refuseUpgrade(c.req.raw, 'bad-request')
+  }
+
+  const headers = {
+    [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
+    [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
+    [DOCUMENT_HEADERS.read]: encodedRead,
+  }
+
+  return getRequestedLog(c).fetch(await socketRequest(c, headers))
+}

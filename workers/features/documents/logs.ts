@@ -1,0 +1,88 @@
+// Finds the Durable Object that stores a document, which is called its log.
+
+import type { Lease } from '../../../protocol/core/access/lease.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import type { Payer } from '../../../protocol/core/edge/budget/payer.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { CATALOGUE_SALT, documentId } from '../../../protocol/features/documents/crypto/document-id.ts'
+import type { Share } from '../../../protocol/features/documents/shares.ts'
+import { hash } from '../../core/edge-keys.ts'
+import type { EdgeContext, Env, Namespace, RoomStub } from '../../core/feature.ts'
+import * as s from '../../core/schema.ts'
+
+/** The methods of durable-objects/features/documents/document-log.ts that the routes call. */
+export interface LogStub extends RoomStub {
+  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean>
+  attachmentStatus(id: string): Promise<'known' | 'unknown' | 'no-document'>
+  adoptAttachment(id: string): Promise<boolean>
+  detachAttachment(id: string): Promise<void>
+  rememberAttachment(id: string): Promise<void>
+  deleteAttachment(id: string): Promise<void>
+  mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
+  putShare(share: Share, payer: Payer): Promise<boolean>
+  deleteShares(document: string, sender?: string): Promise<void>
+  erase(): Promise<void>
+}
+
+interface Bindings extends Env {
+  readonly DOCUMENT_LOGS: Namespace<LogStub>
+}
+
+interface DocumentAddress {
+  readonly id: string
+  /** Set if this is a room's own document. */
+  readonly room?: string | undefined
+}
+
+export const DOCUMENT_PATH_SCHEMA = {
+  id: s.described("The document's id", s.base64urlBytes(SIZES.hash)),
+}
+
+/**
+ * For a room's document, the name includes the room. A caller whose token covers only another room,
+ * or only the document's id, thus reaches a different object. The object's webhook reports
+ * the room in this name.
+ */
+export function logObjectName(c: EdgeContext, { id, room }: DocumentAddress): string {
+  const name = room === undefined ? id : `${id}/${room}`
+  return `${c.get('network')}/${name}`
+}
+
+export function getLog(c: EdgeContext, address: DocumentAddress): LogStub {
+  return (c.env as Bindings).DOCUMENT_LOGS.getByName(logObjectName(c, address))
+}
+
+export function getRequestedLog(c: EdgeContext): LogStub {
+  return getLog(c, requestedDocument(c))
+}
+
+export function requestedDocument(c: EdgeContext): DocumentAddress {
+  return { id: c.req.param('id') ?? '', room: requestedRoom(c) }
+}
+
+/** Returns the room whose document the request concerns, if any. */
+export function requestedRoom(c: EdgeContext): string | undefined {
+  // On a route that does not declare `room`, it has been neither validated nor checked against the
+  // user's access.
+  const querySchema = c.get('route')?.query
+  if (querySchema?.room === undefined) {
+    return undefined
+  }
+
+  // Waypost's internal rooms have reserved names, and are open to every token. Naming one must not
+  // give access to a document, so the token then has to cover the document's id.
+  const room = c.req.query('room')
+  return room !== undefined && isReservedName(room) ? undefined : room
+}
+
+export async function deriveCatalogueId(peer: Uint8Array): Promise<string> {
+  return toBase64url(await documentId(hash, peer, CATALOGUE_SALT))
+}
+
+/** False if the caller's token is read-only. An edge without tokens withholds no rights. */
+export function tokenAllowsWriting(c: EdgeContext): boolean {
+  const withheldRights = c.get('lease')?.denied ?? 0
+  return (withheldRights & DENIED.send) === 0
+}

@@ -1,0 +1,122 @@
+// The gauges that monitoring adds to GET /metrics for each network. They are the same in every
+// isolate, so they have no `isolate` label.
+
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
+import type { NetworkStatus } from '../../../protocol/features/monitoring/service.ts'
+import type { EdgeContext } from '../../core/feature.ts'
+import { type Labels, labels, type MetricsPage } from '../../core/metrics/prometheus.ts'
+import { getNetworkStatus } from './shared-reads.ts'
+
+interface Sample {
+  /** The labels besides `network`. */
+  readonly labels: Record<string, string>
+  readonly value: number
+}
+
+interface Gauge {
+  readonly help: string
+  /** Returns a single value, or any number of labelled ones. An empty list means no data. */
+  read(status: NetworkStatus): number | readonly Sample[]
+}
+
+const GAUGES: Readonly<Record<string, Gauge>> = {
+  waypost_network_health: {
+    help: 'Health of a network: 1 for its current status.',
+    read: ({ health }) =>
+      HEALTH_STATUSES.map((status) => ({
+        labels: { status },
+        value: status === health.status ? 1 : 0,
+      })),
+  },
+  waypost_network_peers: {
+    help: 'Distinct peers in rooms.',
+    read: ({ health }) => health.peers,
+  },
+  waypost_network_peer_status: {
+    help: 'Peers by status.',
+    read: ({ health }) =>
+      Object.entries(health.peerStatus).map(([status, value]) => ({ labels: { status }, value })),
+  },
+  waypost_network_rooms: {
+    help: 'Rooms with members.',
+    read: ({ health }) => health.rooms,
+  },
+  waypost_network_links: {
+    help: 'Links that both ends have reported, by path.',
+    read: ({ health }) => [
+      { labels: { path: 'direct' }, value: health.links.direct },
+      { labels: { path: 'relay' }, value: health.links.relay },
+    ],
+  },
+  waypost_network_queue_depth: {
+    help: 'Messages waiting in the queues of clients, by priority.',
+    read: ({ queues }) =>
+      PRIORITIES.map((priority) => ({ labels: { priority }, value: queues.queueDepth[priority] })),
+  },
+  waypost_network_consensus_seconds: {
+    help: 'Mean time from a proposal to its decision, if there were any recently.',
+    read: ({ health: { consensus } }) =>
+      consensus.meanDecisionMs === null ? [] : consensus.meanDecisionMs / 1_000,
+  },
+  waypost_network_consensus_participation: {
+    help: 'Fraction of the online voters that voted on recent decisions, if there were any.',
+    read: ({ health }) => health.consensus.participation ?? [],
+  },
+  waypost_network_mailboxes: {
+    help: 'Number of mailboxes.',
+    read: ({ queues }) => queues.mail.mailboxes,
+  },
+  waypost_network_messages: {
+    help: 'Messages waiting in mailboxes, by priority.',
+    read: ({ queues }) =>
+      PRIORITIES.map((priority) => ({
+        labels: { priority },
+        value: queues.mail.priorities[priority].depth,
+      })),
+  },
+  waypost_network_message_bytes: {
+    help: 'Total size in bytes of the messages waiting in mailboxes.',
+    read: ({ queues }) => queues.mail.total.bytes,
+  },
+  waypost_network_dht_shards: {
+    help: 'DHT shards, by whether they have split.',
+    read: ({ health }) => [
+      { labels: { state: 'whole' }, value: health.dht.shards },
+      { labels: { state: 'split' }, value: health.dht.splits },
+    ],
+  },
+  waypost_network_dht_records: {
+    help: 'Records and providers in the first region of the DHT.',
+    read: ({ health }) => health.dht.records,
+  },
+  waypost_network_dht_bytes: {
+    help: 'DHT storage in bytes, over all regions.',
+    read: ({ health }) => health.dht.bytes,
+  },
+}
+
+export async function writeNetworkGauges(
+  c: EdgeContext,
+  page: MetricsPage,
+  networks: readonly string[],
+): Promise<void> {
+  const statuses = await Promise.all(
+    networks.map(async (network) => ({ network, status: await getNetworkStatus(c, network) })),
+  )
+
+  for (const [name, gauge] of Object.entries(GAUGES)) {
+    const lines: [Labels, number][] = []
+
+    for (const { network, status } of statuses) {
+      const result = gauge.read(status)
+      const samples = typeof result === 'number' ? [{ labels: {}, value: result }] : result
+
+      for (const sample of samples) {
+        lines.push([labels({ network, ...sample.labels }), sample.value])
+      }
+    }
+
+    page.sharedGauge(name, gauge.help, lines)
+  }
+}

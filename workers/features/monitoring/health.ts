@@ -1,0 +1,227 @@
+// The routes that report a network's health, and what waits in its clients and mailboxes.
+
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { chargedNetwork } from '../../../protocol/core/edge/budget/budget.ts'
+import { REGIONS } from '../../../protocol/core/edge/regions.ts'
+import { MAIL_REFUSALS, type MailRefusal } from '../../../protocol/mail/put-request.ts'
+import { HEALTH_STATUSES } from '../../../protocol/features/monitoring/health.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
+import { checkBudgetCached } from '../../routing/health.ts'
+import * as s from '../../core/schema.ts'
+import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
+
+export const region = s.oneOf([...REGIONS, 'unknown'])
+export const rttMs = s.nullable(
+  s.described('Round-trip time, or null if no peer has reported it', s.count),
+)
+const refusals = s.described('Counts of the most frequent refusal codes', s.record(s.count))
+
+const backlog = {
+  depth: s.described('Messages that wait in the priority queues of all clients', s.count),
+  queueDepth: s.described('The same messages, by priority', s.perPriority(s.count)),
+  backloggedPeers: s.described('Clients in which ten or more messages wait', s.count),
+}
+
+const Health = s.object(
+  {
+    network: s.networkName,
+    atMs: s.ms,
+    refreshMs: s.described('How long the edge caches this response', s.ms),
+    partial: s.described(
+      'Some rooms are too large to list all their members, so `peers` may count a peer twice',
+      s.flag,
+    ),
+    status: s.oneOf(HEALTH_STATUSES),
+    reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
+    peers: s.described('Distinct peers in all rooms', s.count),
+    peerStatus: s.described(
+      'Peers by status. Disconnected peers are not included in `peers`',
+      s.object({
+        healthy: s.count,
+        degraded: s.count,
+        unhealthy: s.count,
+        disconnected: s.count,
+        unknown: s.count,
+      }),
+    ),
+    version: s.described('The version of Waypost on this edge', s.text()),
+    meshes: s.described(
+      'The groups in which topic meshes form. They are included in `rooms`, and their links in `links`',
+      s.object({ groups: s.count, members: s.count }),
+    ),
+    rooms: s.count,
+    links: s.object({
+      direct: s.count,
+      relay: s.count,
+      oneSided: s.described(
+        'Links that only one end has reported. They count as neither direct nor relayed',
+        s.count,
+      ),
+      medianRttMs: rttMs,
+      p95RttMs: rttMs,
+    }),
+    traffic: s.object({
+      windowMs: s.described('Length of the measurement window', s.ms),
+      messages: s.count,
+      bytes: s.count,
+      refused: s.count,
+      dropped: s.count,
+      successRate: s.nullable(
+        s.described('Null if too few messages were sent', {
+          type: 'number',
+          minimum: 0,
+          maximum: 1,
+        } as s.Schema<number>),
+      ),
+    }),
+    regions: s.described('Number of peers in each region', s.record(s.count)),
+    refusals,
+    dht: s.object({
+      shards: s.described('Shards that have stored records', s.count),
+      splits: s.described(
+        'Shards that have split. New records go to the shards below them',
+        s.count,
+      ),
+      records: s.described(
+        'Records in the first region. Every region eventually has all records',
+        s.count,
+      ),
+      bytes: s.described('Storage in bytes, over all regions', s.count),
+      gets: s.described('Reads during `traffic.windowMs`', s.count),
+      found: s.described('Reads that found a record', s.count),
+      puts: s.described('Writes during `traffic.windowMs`', s.count),
+      refusals,
+    }),
+    backlog: s.object(backlog),
+    consensus: s.described(
+      'The decisions of agreements and DAGs during `traffic.windowMs`',
+      s.object({
+        decisions: s.described('Proposals that became final', s.count),
+        meanDecisionMs: s.nullable(s.described('Mean time from proposal to decision', s.count)),
+        participation: s.nullable(
+          s.described('The fraction of the online voters that voted on a decision', s.decimal),
+        ),
+      }),
+    ),
+    mail: s.object({
+      mailboxes: s.count,
+      messages: s.count,
+      bytes: s.count,
+    }),
+    history: s.described(
+      'One point for each minute of the last hour, the oldest first',
+      s.list(
+        s.object({
+          atMs: s.ms,
+          peers: s.count,
+          rooms: s.count,
+          messages: s.count,
+          bytes: s.count,
+          refused: s.count,
+          direct: s.count,
+          relay: s.count,
+          medianRttMs: rttMs,
+        }),
+      ),
+    ),
+  },
+  'NetworkHealth',
+)
+
+const messageCounts = {
+  depth: s.count,
+  accepted: s.count,
+  delivered: s.count,
+  acknowledged: s.count,
+  expired: s.count,
+}
+const MailStats = s.object({
+  mailboxes: s.count,
+  total: s.object({
+    ...messageCounts,
+    bytes: s.count,
+    oldestAgeMs: s.nullable(
+      s.described('A lower bound. Mailboxes report only the hour of arrival', s.ms),
+    ),
+    oldestAgeMsMax: s.nullable(s.ms),
+    // Messages that were sent again after the mailbox had already accepted them.
+    known: s.count,
+    refused: s.count,
+  }),
+  priorities: s.perPriority(s.object(messageCounts)),
+  refused: s.object(
+    Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, s.count])) as Record<
+      MailRefusal,
+      typeof s.count
+    >,
+  ),
+  staleMsMax: s.described(
+    'Maximum age of these totals, which grows with the number of mailboxes',
+    s.ms,
+  ),
+})
+
+const QueueStats = s.object(
+  {
+    network: s.networkName,
+    ...backlog,
+    mail: MailStats,
+  },
+  'QueueStats',
+)
+
+export const healthRoutes: Routes = {
+  'GET /network/health': {
+    summary: 'The health of a network, now and during the last hour',
+    access: 'viewerIfClosed',
+    query: { network: s.networkName },
+    responses: { 200: s.json('Totals from the latest reports', Health) },
+    handler: networkHealth,
+  },
+  'GET /network/queue/stats': {
+    summary: 'What waits in the priority queues of clients, and in mailboxes',
+    access: 'viewerIfClosed',
+    query: { network: s.networkName },
+    responses: { 200: s.json('Totals over all clients and mailboxes', QueueStats) },
+    handler: queueStats,
+  },
+}
+
+async function networkHealth(c: EdgeContext): Promise<Response> {
+  const network = c.get('network')
+  const [{ health }, problem] = await Promise.all([
+    getNetworkStatus(c, network),
+    findStorageProblem(c, network),
+  ])
+
+  const body: s.TypeOf<typeof Health> = { network, refreshMs: cacheLifetimeMs(c), ...health }
+  if (problem === undefined) {
+    return c.json(body)
+  }
+
+  return c.json({ ...body, status: 'unhealthy', reasons: [`The edge cannot store: ${problem}.`] })
+}
+
+/** Each check is an object request, and an open dashboard asks for the health all day. */
+const STORAGE_CHECK_AGE_MS_MAX = 120_000
+
+/** An edge that cannot write stores no reports either, so they would never show this. */
+async function findStorageProblem(c: EdgeContext, network: string): Promise<string | undefined> {
+  const { reason, value } = await checkBudgetCached(c, STORAGE_CHECK_AGE_MS_MAX)
+
+  // If the check got an answer, its reason is about the budget of the default network alone.
+  const isOtherBudget = value !== undefined && chargedNetwork(c.env, network) !== DEFAULT_NETWORK
+  return isOtherBudget ? undefined : reason
+}
+
+async function queueStats(c: EdgeContext): Promise<Response> {
+  const network = c.get('network')
+  const { queues } = await getNetworkStatus(c, network)
+  const body: s.TypeOf<typeof QueueStats> = {
+    network,
+    ...queues,
+    mail: { ...queues.mail, staleMsMax: queues.mail.staleMsMax + cacheLifetimeMs(c) },
+  }
+
+  return c.json(body)
+}

@@ -1,0 +1,51 @@
+// The monitoring feature: health, topology and metrics. It depends on the mail, DHT and blacklist
+// features, whose data it includes.
+
+import { REPORT_SETTING } from '../../../protocol/core/edge/report-period.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { metricsService } from '../../../protocol/features/monitoring/service.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import * as s from '../../core/schema.ts'
+import { attemptInfo, attemptRoutes, attemptsField } from './attempts.ts'
+import { eventRoutes } from './event-stream.ts'
+import { writeNetworkGauges } from './gauges.ts'
+import { healthRoutes } from './health.ts'
+import { countExchange, reportPeriodMs } from './isolate-report.ts'
+import { ALERT_URL, operationRoutes } from './operations.ts'
+import { topologyRoutes } from './topology.ts'
+
+export { raiseAlert, reportPeriodMs } from './isolate-report.ts'
+
+export const monitoring: EdgeFeature = {
+  name: 'monitoring',
+  settings: { REPORT_EVERY_MS: REPORT_SETTING, ALERT_URL },
+  routes: {
+    ...healthRoutes,
+    ...topologyRoutes,
+    ...eventRoutes,
+    ...attemptRoutes,
+    ...operationRoutes,
+  },
+  onResponse: countExchange,
+  roomsOf: (c, network, peer) => metricsService(c.env).roomsOf(network, peerIdText(peer)),
+  metrics: (c, page, networks) => writeNetworkGauges(c as EdgeContext, page, networks),
+  bootstrap: {
+    query: { tab: s.described('The connection id of the caller', s.text()) },
+    fields: {
+      reportEveryMs: s.described(
+        'How often clients should report their links, or 0 to disable reports',
+        s.ms,
+      ),
+      traceSample: s.described(
+        'The fraction of messages in rooms that clients should trace',
+        s.decimal,
+      ),
+      attempts: attemptsField,
+    },
+    async answer(c) {
+      const { TRACE_COLLECTOR, TRACE_SAMPLE } = c.get('settings')
+      const traceSample = TRACE_COLLECTOR === '' ? 0 : TRACE_SAMPLE
+      return { reportEveryMs: reportPeriodMs(c.env), traceSample, ...(await attemptInfo(c)) }
+    },
+  },
+}

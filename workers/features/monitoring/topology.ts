@@ -1,0 +1,254 @@
+// The routes that return a network's topology and the details of a single peer, and the rules for
+// who may see them.
+
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { PEER_STATUSES } from '../../../protocol/features/monitoring/room-detail.ts'
+import { metricsService } from '../../../protocol/features/monitoring/service.ts'
+import { Ban, blacklistService } from '../admin/blacklist/index.ts'
+import { readBearer } from '../../core/access/credentials.ts'
+import {
+  isAdminToken,
+  isViewOpen,
+  recordAdminRequest,
+  refuseUnlessAdmin,
+} from '../../core/access/admin-token.ts'
+import type { EdgeContext, Routes } from '../../core/feature.ts'
+import { ADMIN_ERRORS } from '../../routing/openapi.ts'
+import { refuse } from '../../core/refusal.ts'
+import * as s from '../../core/schema.ts'
+import { region, rttMs } from './health.ts'
+import { getCached } from './shared-reads.ts'
+
+// On a closed edge, the routes' access check refuses callers that may not see the peers before
+// these rules apply.
+
+export const WHO_SEES = [
+  'Callers with the ADMIN_TOKEN see everything.',
+  'If NETWORK_VIEW is `open`, others see everything except user ids.',
+  'Otherwise, callers without a token see only totals, or nothing on a closed edge.',
+  'A request with a wrong token is then refused.',
+].join('\n')
+
+/** `peers` includes the individual peers, their rooms and the blacklist. */
+export type Visibility = 'peers' | 'totals'
+
+/** Resolves to what the caller may see, or to a refusal if it has sent a wrong token. */
+export async function findVisibility(c: EdgeContext): Promise<Visibility | Response> {
+  if (isViewOpen(c)) {
+    return 'peers'
+  }
+
+  if (c.req.header('Authorization') === undefined) {
+    return 'totals'
+  }
+
+  const refusal = await refuseUnlessAdmin(c)
+  return refusal ?? 'peers'
+}
+
+/**
+ * Resolves to true if the caller may see user ids, and makes sure that this is in the audit log, so
+ * call it once per request. User ids are often names or email addresses, so they need the admin
+ * token even if NETWORK_VIEW is `open`.
+ */
+async function authorizeUserIds(c: EdgeContext): Promise<boolean> {
+  const token = readBearer(c.req.raw)
+  if (token === undefined || !(await isAdminToken(c, token))) {
+    return false
+  }
+
+  // Each use of the admin token must appear in the audit log. The route's access check normally
+  // records it, but that check ignores the token if NETWORK_VIEW is `open`.
+  if (isViewOpen(c)) {
+    await recordAdminRequest(c)
+  }
+
+  return true
+}
+
+// ---- the routes ---------------------------------------------------------------------------------
+
+/**
+ * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A
+ * higher limit is refused with status 400.
+ */
+const TOPOLOGY_PEERS_MAX = 2_000
+const TOPOLOGY_PEERS_DEFAULT = 500
+
+const linkPath = s.oneOf(['direct', 'relay'])
+const NATIVE_DESCRIPTION = "True if all of the peer's cryptography uses native implementations"
+
+const peerFacts = {
+  userId: s.optional(
+    s.described('The user of the peer, on a closed edge. It requires the ADMIN_TOKEN', s.text()),
+  ),
+  status: s.optional(s.oneOf(PEER_STATUSES)),
+  queueDepth: s.optional(
+    s.described('Messages that wait to be sent, by priority', s.perPriority(s.count)),
+  ),
+  traffic: s.optional(
+    s.described(
+      'Messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`. A voter also has `ballots` and `votes`, and a proposer `decisions` and `decisionMs`',
+      s.record(s.count),
+    ),
+  ),
+}
+const optionalMeasurement = (description: string) =>
+  s.optional(s.described<s.Schema<number | undefined>>(description, s.decimal))
+const linkQuality = {
+  jitterMs: optionalMeasurement('Variation of the round-trip time on a direct path'),
+  loss: optionalMeasurement('Fraction of overdue responses on a direct path'),
+  bandwidthKbps: optionalMeasurement('Throughput when the link last had a backlog'),
+  reliability: optionalMeasurement('Fraction of recent messages that were acknowledged in time'),
+}
+
+const Topology = s.object(
+  {
+    network: s.networkName,
+    atMs: s.ms,
+    truncated: s.described('True if some peers or links were omitted', s.flag),
+    restricted: s.optional(
+      s.described('Set if the lists are empty because they require the ADMIN_TOKEN', s.only(true)),
+    ),
+    userIdsHidden: s.optional(
+      s.described(
+        'Set if user ids were omitted because they require the ADMIN_TOKEN',
+        s.only(true),
+      ),
+    ),
+    peers: s.list(
+      s.object({
+        id: s.peerId,
+        ...peerFacts,
+        region,
+        rooms: s.described('The ids of the rooms that the peer is in', s.list(s.count)),
+        sinceMs: s.ms,
+        native: s.optional(s.described(NATIVE_DESCRIPTION, s.flag)),
+      }),
+    ),
+    rooms: s.list(
+      s.object({
+        id: s.described('The index of the room in this list', s.count),
+        name: s.text(),
+        members: s.described('Number of members, including those that are not listed', s.count),
+        region: s.described('The most common region among the members', region),
+      }),
+    ),
+    links: s.list(
+      s.object({
+        a: s.described('The index of one end in `peers`', s.count),
+        b: s.described('The index of the other end in `peers`', s.count),
+        path: linkPath,
+        rttMs,
+        ...linkQuality,
+        oneSided: s.optional(s.described('Only one end reported the link', s.only(true))),
+      }),
+    ),
+  },
+  'NetworkTopology',
+)
+
+const Peer = s.object(
+  {
+    network: s.networkName,
+    id: s.peerId,
+    ...peerFacts,
+    seenAtMs: s.nullable(
+      s.described('When a room last reported the peer, or null if none has recently', s.ms),
+    ),
+    region,
+    native: s.nullable(s.described(NATIVE_DESCRIPTION, s.flag)),
+    rooms: s.list(s.object({ name: s.text(), sinceMs: s.ms })),
+    links: s.list(
+      s.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: s.flag }),
+    ),
+    blacklisted: s.nullable(Ban),
+  },
+  'NetworkPeer',
+)
+
+export const topologyRoutes: Routes = {
+  'GET /network/topology': {
+    summary: 'Peers, rooms and links of a network, up to a limit',
+    access: 'viewerIfClosed',
+    description: WHO_SEES,
+    query: {
+      network: s.networkName,
+      limit: s.described(
+        'Maximum number of peers. A larger network is sampled',
+        s.integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS_DEFAULT }),
+      ),
+    },
+    responses: { 200: s.json('The topology according to the latest reports', Topology) },
+    errors: ADMIN_ERRORS,
+    handler: networkTopology,
+  },
+  'GET /network/peer/:id': {
+    summary: 'The status, traffic, rooms and links of one peer',
+    access: 'viewer',
+    path: { id: s.peerId },
+    query: { network: s.networkName },
+    responses: {
+      200: s.json('The peer according to the latest reports, and its blacklist entry', Peer),
+    },
+    errors: { 404: ['no-such-peer'] },
+    handler: networkPeer,
+  },
+}
+
+/** The response for callers that may see only totals. */
+const RESTRICTED = {
+  restricted: true,
+  truncated: false,
+  peers: [],
+  rooms: [],
+  links: [],
+} as const
+
+async function networkTopology(c: EdgeContext): Promise<Response> {
+  const network = c.get('network')
+  const atMs = Date.now()
+
+  const visibility = await findVisibility(c)
+  if (visibility instanceof Response) {
+    return visibility
+  }
+
+  const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS_DEFAULT)
+  const topology = visibility === 'peers' ? await getCachedTopology(c, limit) : RESTRICTED
+  const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
+
+  const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)
+  if (!hasUserIds || (await authorizeUserIds(c))) {
+    return c.json(body)
+  }
+
+  return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
+}
+
+const withoutUserId = (peer: object) => ({ ...peer, userId: undefined })
+
+export function getCachedTopology(c: EdgeContext, limit: number) {
+  const network = c.get('network')
+  return getCached(c, `topology/${limit}/${network}`, () =>
+    metricsService(c.env).topology(network, limit),
+  )
+}
+
+async function networkPeer(c: EdgeContext): Promise<Response> {
+  const network = c.get('network')
+  const id = c.req.param('id') ?? ''
+  const peer = parsePeerId(id)
+  const [reported, blacklisted = null] = await Promise.all([
+    metricsService(c.env).peer(network, id),
+    blacklistService(c, network).findBan(peer),
+  ])
+
+  const isReported = reported.status !== undefined
+  if (!isReported && blacklisted === null) {
+    return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
+  }
+
+  const body: s.TypeOf<typeof Peer> = { network, id, ...reported, blacklisted }
+  return c.json((await authorizeUserIds(c)) ? body : withoutUserId(body))
+}

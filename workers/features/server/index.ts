@@ -1,0 +1,191 @@
+// The routes that `waypost/server` calls, from within this Worker or over HTTPS.
+
+import { ATTACHMENT_ID_BYTES } from '../../../protocol/features/attachments/limits.ts'
+import { getAttachment, getAttachmentBudget } from '../../../protocol/features/attachments/service.ts'
+import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { BACKEND_SETTINGS } from '../../../protocol/features/server/backend-host.ts'
+import { JOB_BYTES_MAX, USERS_PER_JOB_MAX } from '../../../protocol/features/server/jobs.ts'
+import { KEYS_LENGTH } from '../../../protocol/features/users/published-keys.ts'
+import type { EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
+import * as s from '../../core/schema.ts'
+import { getBody } from '../../routing/validation.ts'
+import { eraseDocumentAttachment } from '../documents/index.ts'
+import { enrolWithoutDevice, isEnrolled, isErased } from '../users/index.ts'
+import { forwardJob } from './jobs.ts'
+import { loginRoutes } from './logins.ts'
+import { roomKeyHooks, roomKeyRoute } from './room-keys.ts'
+
+const query = { network: s.networkName }
+const userId = s.text({ maxLength: 512 })
+
+// ---- users who have never logged in -------------------------------------------------------------
+
+const Users = s.object({ userIds: s.list(userId, { maxItems: USERS_PER_JOB_MAX }) })
+const NewUser = s.object({ userId, id: s.checkedPeerId, keys: s.text({ maxLength: KEYS_LENGTH }) })
+
+const userRoutes: Routes = {
+  'POST /v1/server/users/unknown': {
+    summary: 'Find out which of these users are not in the directory',
+    access: 'server',
+    query,
+    body: s.json('The users', Users),
+    bytesMax: USERS_PER_JOB_MAX * 1_024,
+    responses: { 200: s.json('The ids of the unknown users', s.list(userId)) },
+    handler: listUnknown,
+  },
+  'POST /v1/server/users': {
+    summary: 'Enrol a user who has no device yet, unless the user is known already',
+    access: 'server',
+    query,
+    body: s.json("The user's identity, and its signed public keys", NewUser),
+    bytesMax: 2 * KEYS_LENGTH,
+    responses: {
+      200: s.json('The user is in the directory, unless erased', s.object({ isErased: s.flag })),
+    },
+    async handler(c) {
+      // Only a new login brings an erased user back, and not a message that is addressed to them.
+      const user = getBody(c, NewUser)
+      if (await isErased(c, user.userId)) {
+        return c.json({ isErased: true })
+      }
+
+      await enrolWithoutDevice(c, user)
+      return c.json({ isErased: false })
+    },
+  },
+}
+
+async function listUnknown(c: EdgeContext): Promise<Response> {
+  const { userIds } = getBody(c, Users)
+  const areEnrolled = await Promise.all(userIds.map((id) => isEnrolled(c, id)))
+  return c.json(userIds.filter((_, index) => !areEnrolled[index]))
+}
+
+// ---- attachments --------------------------------------------------------------------------------
+
+const optionalUserId = s.optional(userId)
+const room = s.optional(s.roomName)
+const cursor = s.optional(s.text({ maxLength: 1_024 }))
+const address = {
+  id: s.base64urlBytes(ATTACHMENT_ID_BYTES),
+  document: s.optional(s.base64urlBytes(SIZES.hash)),
+  room,
+}
+
+const Address = s.object(address)
+const Search = s.object({ room, userId: optionalUserId, after: cursor })
+const Page = s.object({
+  attachments: s.list(
+    s.object({ ...address, userId: optionalUserId, size: s.count, uploadedAtMs: s.ms }),
+  ),
+  next: cursor,
+})
+
+const serverAttachmentRoutes: Routes = {
+  'POST /v1/server/attachments': {
+    summary: 'List the attachments of a network',
+    access: 'server',
+    query,
+    body: s.json('The filter, and the `next` of the previous page', Search),
+    bytesMax: 8_192,
+    responses: { 200: s.json('One page, which may be empty even if more follow', Page) },
+    async handler(c) {
+      const search = getBody(c, Search)
+      return c.json(await getAttachmentBudget(c.env).list(c.get('network'), search))
+    },
+  },
+  'POST /v1/server/attachments/delete': {
+    summary: 'Erase an attachment',
+    access: 'server',
+    query,
+    body: s.json('The attachment', Address),
+    responses: { 200: s.json('The attachment is gone', s.object({})) },
+    handler: eraseAttachment,
+  },
+}
+
+async function eraseAttachment(c: EdgeContext): Promise<Response> {
+  const { id, document, room } = getBody(c, Address)
+
+  // A document lists its attachments, so one of those is erased through the document's object.
+  if (document === undefined) {
+    await getAttachment(c.env, c.get('network'), id).delete()
+  } else {
+    await eraseDocumentAttachment(c, { id, document, room })
+  }
+
+  return c.json({})
+}
+
+// ---- who is in a room ---------------------------------------------------------------------------
+
+const OnlineBody = s.object({ room: s.roomName })
+const OnlineUser = s.object({
+  id: s.peerId,
+  userId: s.optional(s.text()),
+  claims: s.optional(s.record({})),
+})
+type OnlineUser = s.TypeOf<typeof OnlineUser>
+
+const onlineRoute: Route = {
+  summary: 'List the users who are connected to a room',
+  access: 'server',
+  query,
+  body: s.json('The room', OnlineBody),
+  responses: { 200: s.json('Each user once, in the order of joining', s.list(OnlineUser)) },
+  handler: listOnline,
+}
+
+async function listOnline(c: EdgeContext): Promise<Response> {
+  const { room } = getBody(c, OnlineBody)
+  const roomObject = c.env.ROOMS.getByName(roomObjectName(c.get('network'), room))
+  const members = await roomObject.listConnected()
+
+  // A user with several tabs or devices is listed once, in the position of the first and with the
+  // peer id of the last. Guests have no user id, so we tell them apart by their peer ids.
+  const users = new Map<string, OnlineUser>()
+  for (const { peer, user: userJson } of members) {
+    // The JSON has the `userId` and the `claims` of the member's token.
+    const online: OnlineUser = { id: peerIdText(peer), ...JSON.parse(userJson) }
+    const key = online.userId === undefined ? `peer ${online.id}` : `user ${online.userId}`
+
+    if (online.userId !== SERVER_USER_ID) {
+      users.set(key, online)
+    }
+  }
+
+  return c.json([...users.values()])
+}
+
+// ---- the feature --------------------------------------------------------------------------------
+
+const routes: Routes = {
+  ...loginRoutes,
+  ...userRoutes,
+  ...serverAttachmentRoutes,
+  'POST /v1/rooms/:room/document': roomKeyRoute,
+  'POST /v1/server/online': onlineRoute,
+  'POST /v1/server/jobs': {
+    summary: "Have the backend's client do a job, such as sending a message",
+    access: 'server',
+    query,
+    body: s.bytes('The job, in CBOR'),
+    bytesMax: JOB_BYTES_MAX,
+    responses: { 200: s.bytes("The job's result or error, in CBOR") },
+    async handler(c) {
+      const outcome = await forwardJob(c, c.get('bodyBytes'))
+      return c.body(outcome, 200, { 'Content-Type': s.OCTETS })
+    },
+  },
+}
+
+export const server: EdgeFeature = {
+  name: 'server',
+  routes,
+  objects: { BACKENDS: 'BackendMember' },
+  settings: BACKEND_SETTINGS,
+  ...roomKeyHooks,
+}

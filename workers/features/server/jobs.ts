@@ -1,0 +1,33 @@
+// Calls the backend's Durable Object, of which each network has one.
+
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import {
+  decodeJobResult,
+  encodeJob,
+  type JobInput,
+  type JobName,
+  type JobResult,
+} from '../../../protocol/features/server/jobs.ts'
+import type { EdgeContext, Env, Namespace } from '../../core/feature.ts'
+
+interface BackendEnv extends Env {
+  readonly BACKENDS: Namespace<{ run(job: Uint8Array): Promise<Uint8Array<ArrayBuffer>> }>
+}
+
+/**
+ * Passes an encoded job to the object, and resolves to its encoded outcome. A job waits for other
+ * objects and for peers, so the usual timeout and circuit breaker of a call do not apply.
+ */
+export function forwardJob(c: EdgeContext, job: Uint8Array): Promise<Uint8Array<ArrayBuffer>> {
+  const { BACKENDS } = c.get('unguardedEnv') as BackendEnv
+  return BACKENDS.getByName(roomObjectName(c.get('network'), 'backend')).run(job)
+}
+
+/** Has the backend do a job for a route. Rejects with the job's `WaypostError`. */
+export async function runJob<Name extends JobName>(
+  c: EdgeContext,
+  name: Name,
+  input: JobInput<Name>,
+): Promise<JobResult<Name>> {
+  return decodeJobResult<Name>(await forwardJob(c, encodeJob({ name, input })))
+}

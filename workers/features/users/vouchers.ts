@@ -1,0 +1,56 @@
+// Issues vouchers to sponsors. protocol/features/users/vouchers.ts explains their quota.
+
+import { isAccount } from '../../../protocol/core/edge/budget/payer.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
+import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../../protocol/features/users/vouchers.ts'
+import { makeVoucher } from '../../bootstrap/passes.ts'
+import { getPayer, paidWrite } from '../../core/budget.ts'
+import type { EdgeContext } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import { callerId } from './admission.ts'
+import { findDeviceStore } from './devices.ts'
+import { getDirectoryShard } from './directory.ts'
+
+export async function vouch(c: EdgeContext): Promise<Response> {
+  const quota = readSettings(VOUCHER_SETTINGS, c.env as object).VOUCHERS_PER_DAY
+  if (quota === 0) {
+    return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
+  }
+
+  // Only an edge that was built for a test overrides this limit.
+  const { VOUCH_AFTER_MS: ageMinMs } = fixedLimits({ VOUCH_AFTER_MS }, c.env)
+
+  // An identity is as old as its oldest device. A device gets its mailbox when it enrols.
+  const sponsor = callerId(c)
+  const devices = (await findDeviceStore(c)?.list(c, sponsor)) ?? []
+  const isEstablished = devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - ageMinMs)
+  if (!isEstablished) {
+    const message = `to vouch, an identity must have had a mailbox for ${ageMinMs} ms`
+    return refuse(c, 403, 'not-allowed', message)
+  }
+
+  const newcomer = parsePeerId(c.req.param('peer') ?? '')
+  if (!(await tryCountVoucher(c, sponsor, quota))) {
+    return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
+  }
+
+  return c.json({ voucher: await makeVoucher(c, newcomer) })
+}
+
+/**
+ * Counts a voucher against two quotas: the sponsor's, and that of its payer, which is its user or
+ * else its IP address. Resolves to false if either is used up.
+ */
+async function tryCountVoucher(c: EdgeContext, sponsor: PeerId, quota: number): Promise<boolean> {
+  // A local request, as in development, has no account.
+  const callerPayer = await getPayer(c)
+  const payer = isAccount(callerPayer) ? callerPayer : sponsor
+  const quotaHolders = [sponsor, `payer ${payer}`]
+  const count = () => getDirectoryShard(c, 'vouchers').tryCountVoucher(quotaHolders, quota)
+
+  // The write is charged to the payer's storage budget, and refunded unless it was counted.
+  return paidWrite(c, VOUCHER_COST, count, (wasCounted) => wasCounted)
+}

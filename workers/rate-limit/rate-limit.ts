@@ -1,0 +1,273 @@
+// Rate limits per IP address, per peer and per network. These limits are approximate, because each
+// isolate counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate
+// limiting binding is configured, it adds a limit across the whole data centre.
+//
+// `checkRates` runs for every request, and `takePeerToken` once the caller is authenticated.
+// `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
+
+import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
+import type { Rate } from '../../protocol/core/base/token-bucket.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
+import {
+  extraWorkBits,
+  RATE_BUCKETS_MAX,
+  REQUEST_LIMITS,
+  REQUEST_REFUSALS_BURST,
+} from '../../protocol/core/edge/rate-limit/limits.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { hasServerCredential } from '../core/access/server-credential.ts'
+import type { EdgeContext, Env } from '../core/feature.ts'
+import { reportOffence } from '../core/feature-hooks.ts'
+import { logFailure } from '../core/metrics/log.ts'
+import { isUpgrade, refuse } from '../core/refusal.ts'
+import { settings } from '../core/settings.ts'
+import { addressToLimit } from '../core/client-address.ts'
+
+/**
+ * The burst size, expressed as a number of seconds at the sustained rate. A page sends many
+ * requests when it loads, and few afterwards.
+ */
+const RATE_BURST_SECONDS = 10
+/**
+ * The fraction of a burst that each priority may use. A flood of reads therefore leaves half of an
+ * address's burst for peers at the same address that want to join rooms or fetch mail.
+ */
+const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
+/** How long an address's allowance of new sockets takes to refill. */
+const NEW_SOCKETS_REFILL_SECONDS = 60
+
+// Each table holds one token bucket for each address, peer or network.
+const addressBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const peerBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const networkBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const newSocketBuckets = new BucketTable(RATE_BUCKETS_MAX)
+
+/** The result of taking a token: 0 if there was one, or else the milliseconds until there is. */
+type WaitMs = number
+
+/**
+ * The period of the rate limiting binding in wrangler.toml. We use this period as the retry delay,
+ * because the binding does not return a delay.
+ */
+const BINDING_PERIOD_MS = 10_000
+
+/**
+ * Checks the address's requests, then its new sockets, and then the network's requests. Two kinds
+ * of caller are exempt: those without an address to limit, as in development, and the application's
+ * own server on the routes that are meant for it.
+ */
+export async function checkRates(c: EdgeContext): Promise<Response | undefined> {
+  const { env, req } = c
+  const address = addressToLimit(req.raw, env)
+  if (address === undefined) {
+    return undefined
+  }
+
+  const isServerRoute = c.get('route')?.access === 'server'
+  if (isServerRoute && (await hasServerCredential(req.raw, env))) {
+    return undefined
+  }
+
+  const nowMs = Date.now()
+  let addressWaitMs = takeAddressToken(c, address, nowMs)
+
+  // Cloudflare's binding is unaware of priorities, so critical requests skip it.
+  if (addressWaitMs === 0 && c.get('priority') !== 'critical') {
+    addressWaitMs = await takeBindingToken(env, address)
+  }
+
+  if (addressWaitMs > 0) {
+    return refuseRateLimited(c, 'too many requests from this address', addressWaitMs)
+  }
+
+  const socketWaitMs = isUpgrade(req.raw) ? takeSocketToken(env, address, nowMs) : 0
+  if (socketWaitMs > 0) {
+    return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
+      retryAfterMs: socketWaitMs,
+    })
+  }
+
+  const networkWaitMs = takeNetworkToken(c)
+  if (networkWaitMs > 0) {
+    return refuseRateLimited(c, 'too many requests to this network', networkWaitMs)
+  }
+
+  return undefined
+}
+
+function takeAddressToken(c: EdgeContext, address: string, nowMs: number): WaitMs {
+  const perSecond = settings(c.env).RATE_ADDRESS_PER_SECOND
+  return takeByPriority(addressBuckets, address, perSecond, c.get('priority'), nowMs)
+}
+
+function takeNetworkToken(c: EdgeContext): WaitMs {
+  // An invalid network name is refused later, by the route's validation.
+  const network = c.req.query('network') ?? DEFAULT_NETWORK
+  if (!isNetworkName(network)) {
+    return 0
+  }
+
+  const perSecond = fixedLimits(REQUEST_LIMITS, c.env).RATE_NETWORK_PER_SECOND
+  return takeByPriority(networkBuckets, network, perSecond, c.get('priority'), Date.now())
+}
+
+/** Applies the rate limit of an authenticated peer. A peer that ignores it may get banned. */
+export function takePeerToken(c: EdgeContext, peer: Uint8Array): WaitMs {
+  // A request that is exempt from the limits of addresses is exempt from this one too.
+  if (addressToLimit(c.req.raw, c.env) === undefined) {
+    return 0
+  }
+
+  const nowMs = Date.now()
+  const name = `${c.get('network')}/${peerIdText(peer)}`
+  const perSecond = fixedLimits(REQUEST_LIMITS, c.env).RATE_PEER_PER_SECOND
+
+  const retryAfterMs = takeByPriority(peerBuckets, name, perSecond, c.get('priority'), nowMs)
+  if (retryAfterMs > 0) {
+    noteRefusal(c, peer, name, nowMs)
+  }
+
+  return retryAfterMs
+}
+
+/**
+ * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
+ * keeps open.
+ */
+export function takeSocketToken(env: Env, address: string, nowMs: number): WaitMs {
+  const max = settings(env).SOCKETS_PER_ADDRESS_MAX
+  if (max === 0) {
+    return 0
+  }
+
+  const rate = { perSecond: max / NEW_SOCKETS_REFILL_SECONDS, burst: max }
+  return newSocketBuckets.takeOrWaitMs(address, rate, nowMs)
+}
+
+/**
+ * Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the
+ * isolate's own limits apply.
+ */
+async function takeBindingToken(env: Env, address: string): Promise<WaitMs> {
+  if (env.RATE_LIMITER === undefined) {
+    return 0
+  }
+
+  try {
+    const { success } = await env.RATE_LIMITER.limit({ key: address })
+    return success ? 0 : BINDING_PERIOD_MS
+  } catch (error) {
+    logFailure('consulting the RATE_LIMITER binding')(error)
+    return 0
+  }
+}
+
+/**
+ * Returns how many bits to add to the proof of work because this address or network has used much
+ * of its rate limit.
+ */
+export function extraBitsForCaller(
+  env: Env,
+  address: string | undefined,
+  network: string,
+  nowMs: number,
+): number {
+  if (address === undefined) {
+    return extraWorkBits(0)
+  }
+
+  const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
+    perSecond === 0 ? 0 : buckets.usedFraction(name, withBurst(perSecond), nowMs)
+
+  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
+  const usedByAddress = usedShare(addressBuckets, address, settings(env).RATE_ADDRESS_PER_SECOND)
+  const usedByNetwork = usedShare(networkBuckets, network, RATE_NETWORK_PER_SECOND)
+
+  return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
+}
+
+function withBurst(perSecond: number): Rate {
+  return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
+}
+
+/** Takes a token from the share of the named bucket that this priority may use. */
+function takeByPriority(
+  buckets: BucketTable,
+  name: string,
+  perSecond: number,
+  priority: Priority,
+  nowMs: number,
+): WaitMs {
+  // A rate of 0 disables the limit.
+  if (perSecond === 0) {
+    return 0
+  }
+
+  return buckets.takeOrWaitMs(name, withBurst(perSecond), nowMs, RATE_SHARES[priority])
+}
+
+function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {
+  const message = `${reason}; try again in ${retryAfterMs} ms`
+  return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
+}
+
+// ---- peers that ignore their limit --------------------------------------------------------------
+
+/** A peer that causes more refusals than this counts as flooding. */
+const REFUSAL_RATE = { perSecond: 5, burst: REQUEST_REFUSALS_BURST }
+/** Each flooding peer is reported at most once a minute. */
+const REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
+
+const refusalBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const reportBuckets = new BucketTable(RATE_BUCKETS_MAX)
+
+/**
+ * Counts one refusal of a peer, and reports it to the blacklist if it keeps sending. `bucketName`
+ * identifies the peer together with its network.
+ */
+function noteRefusal(
+  c: EdgeContext,
+  peer: Uint8Array,
+  bucketName: string,
+  nowMs: number,
+): void {
+  const isFlooding = !refusalBuckets.take(bucketName, REFUSAL_RATE, nowMs).ok
+  if (isFlooding && reportBuckets.take(bucketName, REPORT_RATE, nowMs).ok) {
+    reportOffence(c, peer, 'flooding')
+  }
+}
+
+// ---- passes without a proof of work -------------------------------------------------------------
+
+const freePasses = new BucketTable(RATE_BUCKETS_MAX)
+
+/**
+ * Uses up one of the passes that this address may obtain each hour without proof of work. Returns
+ * false if none is left. Local requests have no address, and are not counted.
+ */
+export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
+  const rate = freePassRate(env)
+  if (rate === undefined) {
+    return false
+  }
+
+  return address === undefined || freePasses.take(address, rate, nowMs).ok
+}
+
+/** Returns true if this address can get its next pass without proof of work. */
+export function hasFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
+  const rate = freePassRate(env)
+  if (rate === undefined) {
+    return false
+  }
+
+  return address === undefined || freePasses.waitMs(address, rate, nowMs) === 0
+}
+
+/** Returns undefined if the edge issues no free passes at all. */
+function freePassRate(env: Env): Rate | undefined {
+  const { FREE_PASSES_PER_HOUR: burst } = settings(env)
+  return burst === 0 ? undefined : { perSecond: burst / 3_600, burst }
+}

@@ -1,0 +1,92 @@
+// The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the routes for
+// operators.
+
+import type { BudgetService } from '../../protocol/core/edge/budget/budget.ts'
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
+import { auditRoute } from '../core/access/admin-token.ts'
+import type { EdgeFeature, Route } from '../core/feature.ts'
+import { openApiDocument } from './openapi.ts'
+import { bootstrapRoute } from '../bootstrap/bootstrap.ts'
+import { healthRoute } from './health.ts'
+import { metricsRoutes } from './metrics.ts'
+import { passRoutes } from '../bootstrap/passes.ts'
+import { roomRoutes } from '../rooms/rooms.ts'
+import { turnRoutes } from '../bootstrap/turn.ts'
+import * as s from '../core/schema.ts'
+import { SETTINGS } from '../core/settings.ts'
+import { tunnelRoutes } from './tunnel-routes.ts'
+import { getBody } from './validation.ts'
+
+const Stored = s.object({ storedBytes: s.count })
+
+/** The ledger's total of stored bytes is an estimate, and tends to be too high. */
+const budgetRoute: Route = {
+  summary: 'Lower the total of stored bytes that the budget of a network counts',
+  access: 'admin',
+  priority: 'critical',
+  query: { network: s.networkName },
+  body: s.json(
+    'The number of bytes that are actually stored. A number above the current total has no effect',
+    Stored,
+  ),
+  bytesMax: 256,
+  responses: { 200: s.json('The new total', Stored) },
+  async handler(c) {
+    const budget = serviceClient<BudgetService>(c.env, 'budget')
+    const actual = getBody(c, Stored)
+
+    const storedBytes = await budget.lowerStoredBytes(c.get('network'), actual.storedBytes)
+    return c.json({ storedBytes })
+  },
+}
+
+const OPENAPI_HEADERS = {
+  'Content-Type': 'application/json',
+  'Cache-Control': 'public, max-age=300',
+}
+
+/**
+ * Returns the core and the given features. The core needs the list because /health, /openapi.json
+ * and /v1/bootstrap cover every feature.
+ */
+export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
+  // The features' hooks run in this order, so we sort them by name instead of relying on how a
+  // bundler orders exports.
+  const others = Object.values(features).sort((a, b) => (a.name < b.name ? -1 : 1))
+  const objects = {
+    ROOMS: 'SignalingRoom',
+    TUNNEL_INBOXES: 'TunnelInbox',
+    SERVICE_OBJECTS: 'ServiceObject',
+  }
+
+  let openApiText: string | undefined
+  const core: EdgeFeature = {
+    name: 'core',
+    objects,
+    settings: SETTINGS,
+    routes: {
+      'GET /health': healthRoute([{ name: 'core', objects }, ...others]),
+      'GET /openapi.json': {
+        summary: 'Get this OpenAPI document',
+        access: 'public',
+        responses: {
+          200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }),
+        },
+        handler: (c) => {
+          openApiText ??= JSON.stringify(openApiDocument([core, ...others]))
+          return c.body(openApiText, 200, OPENAPI_HEADERS)
+        },
+      },
+      'GET /v1/bootstrap': bootstrapRoute(others),
+      'GET /network/audit': auditRoute,
+      'PUT /network/budget': budgetRoute,
+      ...metricsRoutes,
+      ...passRoutes,
+      ...roomRoutes,
+      ...tunnelRoutes,
+      ...turnRoutes,
+    },
+  }
+
+  return [core, ...others]
+}
