@@ -6,6 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, dirname, posix } from 'node:path'
 import { installFolder } from './install-folder.ts'
+import { withoutTier } from './layout.ts'
 import { withForwardSlashes } from './paths.ts'
 
 const ROOT = 'durable-objects'
@@ -25,14 +26,16 @@ function withoutRowIds(sql: string): string {
   )
 }
 
-function generate(name: string): void {
-  const out = `${ROOT}/${name}/migrations`
+function generate(folder: string): void {
+  // Objects store which steps they have run under this name, so it must never change.
+  const name = posix.relative(ROOT, withoutTier(`${ROOT}/${folder}`))
+  const out = `${ROOT}/${folder}/migrations`
   const files = () => globSync(`${out}/*.sql`).sort()
   const before = files()
   const options = {
     dialect: 'sqlite',
     casing: 'snake_case',
-    schema: `${ROOT}/${name}/schema.ts`,
+    schema: `${ROOT}/${folder}/schema.ts`,
     out,
   }
 
@@ -60,8 +63,8 @@ function generate(name: string): void {
 installFolder('scripts/drizzle')
 
 const chosen = process.argv.slice(2)
-for (const name of chosen.length > 0
+for (const folder of chosen.length > 0
   ? chosen
   : globSync('**/schema.ts', { cwd: ROOT }).map(dirname)) {
-  generate(withForwardSlashes(name))
+  generate(withForwardSlashes(folder))
 }
