@@ -137,7 +137,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
     },
     async run([url], values) {
-      const { doctor } = await importFeature('./doctor/index')
+      const { doctor } = await importFeature('./features/doctor/index')
       return doctor(url, values)
     },
   }),
@@ -157,7 +157,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: { network: { help: 'Save only this network', value: '<name>' } },
     async run([url, file], { network }) {
-      const { backup } = await importFeature('./admin/recovery/index')
+      const { backup } = await importFeature('./features/admin/recovery/index')
       return backup(url, file, network)
     },
   }),
@@ -178,7 +178,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
     },
     async run([url, file], values) {
-      const { restore } = await importFeature('./admin/recovery/index')
+      const { restore } = await importFeature('./features/admin/recovery/index')
       return restore(url, file, values)
     },
   }),
@@ -188,7 +188,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: { count: { help: 'How many items to store. Default: 10000', value: '<number>' } },
     async run([url], { count }) {
-      const { drill } = await importFeature('./admin/recovery/index')
+      const { drill } = await importFeature('./features/admin/recovery/index')
       return drill(url, count)
     },
   }),
@@ -235,7 +235,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
     },
     async run(urls, values) {
-      const { peer } = await importFeature('./node/index')
+      const { peer } = await importFeature('./experimental/peer/index')
       return peer(urls, values)
     },
   }),
