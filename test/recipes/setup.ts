@@ -25,8 +25,11 @@ const compilerOptions = {
   verbatimModuleSyntax: true,
   paths: {
     waypost: ['../types/client/index.d.ts'],
-    'waypost/*': ['../types/client/*.d.ts', '../types/client/*/index.d.ts'],
-    'waypost/experimental/*': ['../types/client/*/index.d.ts', '../types/client/*.d.ts'],
+    'waypost/*': ['../types/client/*.d.ts', '../types/client/features/*/index.d.ts'],
+    'waypost/experimental/*': [
+      '../types/client/experimental/*.d.ts',
+      '../types/client/experimental/*/index.d.ts',
+    ],
   },
 }
 

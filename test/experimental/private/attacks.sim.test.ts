@@ -8,27 +8,28 @@ import { expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
 import { ATTACKS } from './simulation/attacks.ts'
 
-/** The file in protocol/, the code that implements the defence, and the code that replaces it. */
+/** A file in `FOLDER`, the code that implements the defence, and the code that replaces it. */
 type Removal = readonly [file: string, defence: string, replacement: string]
 
-const HOP = 'private/hop/layers.ts'
-const ENTRY_CHECKS = 'private/sender/entry-checks.ts'
-const SENDER = 'private/sender/machine.ts'
-const LOOPS = 'private/sender/loops.ts'
+const FOLDER = 'protocol/experimental/private'
+const HOP = 'hop/layers.ts'
+const ENTRY_CHECKS = 'sender/entry-checks.ts'
+const SENDER = 'sender/machine.ts'
+const LOOPS = 'sender/loops.ts'
 
 const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   replay: [HOP, 'batch.boxPrefixes.has(prefix)', 'false'],
-  wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
+  wrongTick: ['crypto/boxes.ts', '.u32(tick)', ''],
   // The simulator's cipher does not hide the plaintext, so this replacement can read it without
   // checking the authentication tag.
   tagging: [
-    'core/crypto/hpke.ts',
+    '../../core/crypto/hpke.ts',
     'return key.open(',
     'return sealed.slice(SIZES.kemCiphertext, -SIZES.tag) ?? (',
   ],
-  order: ['core/base/random.ts', 'last > 0', 'false'],
+  order: ['../../core/base/random.ts', 'last > 0', 'false'],
   flood: [HOP, 'cellsPerSenderMax: 1,', 'cellsPerSenderMax: HOP_CELLS_MAX,'],
-  crowd: ['private/hop/users.ts', 'this.#users.size >= this.#usersMax', 'false'],
+  crowd: ['hop/users.ts', 'this.#users.size >= this.#usersMax', 'false'],
   blockedUsers: [HOP, 'batch.contents.length < TICK_USERS_MIN', 'false'],
   blockedEntries: [HOP, '>= TICK_ENTRIES_MIN', '>= 0'],
   droppingMiddle: [SENDER, '!this.#choice.isAvoided(id)', 'true'],
@@ -38,20 +39,20 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   drivingAwayByFlood: [LOOPS, 'loop.otherEnvelopes++', '{}'],
   lyingEntry: [ENTRY_CHECKS, "Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)", '1'],
   countingDestinations: [
-    'private/sender/delivery-schedule.ts',
+    'sender/delivery-schedule.ts',
     'this.#slots.filter((slot) => hops.includes(slot))',
     '[]',
   ],
-  sybils: ['private/directory.ts', 'sameAsnCount === 0', 'true'],
-  operatorsHops: ['private/sender/hop-choice.ts', "end === 'entry' && trusted.length > 0", 'false'],
+  sybils: ['directory.ts', 'sameAsnCount === 0', 'true'],
+  operatorsHops: ['sender/hop-choice.ts', "end === 'entry' && trusted.length > 0", 'false'],
   markedKeys: [ENTRY_CHECKS, 'equalBytes(digest, ownDigest)', 'true'],
   falseCover: [HOP, 'isCover(envelope)', 'false'],
   walkingThroughEntries: [SENDER, 'if (replacesBothEnds)', 'if (false)'],
-  smallCrowd: ['private/directory.ts', 'users >= USERS_MIN', 'true'],
+  smallCrowd: ['directory.ts', 'users >= USERS_MIN', 'true'],
 }
 
 async function attacksWithout([file, defence, replacement]: Removal): Promise<typeof ATTACKS> {
-  const path = join(root, 'protocol', file)
+  const path = join(root, FOLDER, file)
   const source = readFileSync(path, 'utf8')
   expect(source.split(defence), `${file} must contain this exactly once: ${defence}`).toHaveLength(
     2,

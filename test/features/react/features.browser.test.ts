@@ -10,6 +10,8 @@ import { createIdentitySecret, createToken } from '../../../client/features/serv
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { listDevices, removeDevice } from '../../../client/features/users/api.ts'
 import { bundleClient } from '../../../scripts/client-bundle.ts'
+import { featureOf } from '../../../scripts/layout.ts'
+import { repositoryPath } from '../../../scripts/paths.ts'
 import { Browser } from '../server/logins/login-app.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { openClient } from '../../support/clients.ts'
@@ -360,6 +362,7 @@ it('waypost/react is a client module, and loads Yjs and the other optional featu
   expect(files.find(({ fileName }) => fileName === 'react.js')?.code).toMatch(/^.use client.;/)
   expect(loaded).toContain('react')
   expect(loaded).not.toContain('yjs')
-  expect(modules.filter((id) => /\/client\/(?!core\/|react\/)\w+\//.test(id))).toEqual([])
+  const inClient = modules.map(repositoryPath).filter((path) => path.startsWith('client/'))
+  expect(new Set(inClient.flatMap((path) => featureOf(path) ?? []))).toEqual(new Set(['react']))
   expect(files.flatMap(({ imports }) => imports)).toContain('yjs')
 })

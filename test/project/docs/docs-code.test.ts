@@ -146,7 +146,7 @@ function problemsIn(
   { strict = false } = {},
 ): string[] {
   // The guides import editors, which resolve only below this folder.
-  const parent = join(root, 'test', 'documents', 'editors', 'dist')
+  const parent = join(root, 'test/features/documents/editors', 'dist')
   mkdirSync(parent, { recursive: true })
   const folder = mkdtempSync(join(parent, 'docs-'))
 

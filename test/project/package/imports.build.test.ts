@@ -2,6 +2,7 @@
 // chunks that its pages never load.
 
 import { expect, it } from 'vitest'
+import { featureOf } from '../../../scripts/layout.ts'
 import { bundlePackageOnce, ChatPage } from '../../support/chat-page.ts'
 
 /**
@@ -15,13 +16,10 @@ async function contentsOf(source?: string) {
   await page.close()
 
   const { sources } = page
-  const featureOf = (path: string) =>
-    path.endsWith('/failover/machine.ts')
-      ? 'failover'
-      : /^(?:client|protocol)\/([\w-]+)\//.exec(path)?.[1]
-  const features = new Set(sources.map(featureOf))
+  const features = new Set(
+    sources.map((path) => (path.endsWith('/failover/machine.ts') ? 'failover' : featureOf(path))),
+  )
   features.delete(undefined)
-  features.delete('core')
 
   return { sources, features: [...features].sort() }
 }

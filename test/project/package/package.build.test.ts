@@ -92,7 +92,7 @@ describe('the package', () => {
       /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
       /^examples\/[\w./[\]-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
-      /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,
+      /^client\/experimental\/peer\/(?:Containerfile|waypost-peer\.service)$/,
       /^docs\/(?!decisions\/|index\.md)[\w/-]+\.md$/,
       /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/,
     ]
