@@ -29,7 +29,7 @@ function vitest(args: readonly string[], variables: Record<string, number>): Lon
 
 /** Runs a test from `npm test -- --all` at a larger size. */
 function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongRun['run'] {
-  return (size) => vitest([`test/core/${file}.test.ts`], { [variable]: size })
+  return (size) => vitest([file], { [variable]: size })
 }
 
 function repeatProperties(times: number, firstSeed: number): LongRunResult {
@@ -65,13 +65,13 @@ export const runs: LongRuns = {
   /** Runs the property tests of all machines N times, with a different seed each time. */
   properties: { size: 10, run: (times, { seed }) => repeatProperties(times, seed) },
   /** Sends a room N times as many hostile frames as `npm test -- --all` does. */
-  fuzz: { size: 16, run: larger('fuzz.edge', 'FUZZ_TIMES') },
+  fuzz: { size: 16, run: larger('test/rooms/signaling-room/fuzz.edge.test.ts', 'FUZZ_TIMES') },
   /** Joins N members to one room. */
-  crowd: { size: 1_000, run: larger('rooms.edge', 'CROWD') },
+  crowd: { size: 1_000, run: larger('test/rooms/signaling-room/rooms.edge.test.ts', 'CROWD') },
   /** A Chromium tab meets N visitors one after another, and must reach each of them directly. */
   visitors: { size: 300, run: meetVisitors },
   /** Kills a process N times while it writes to its storage. */
-  storage: { size: 100, run: larger('storage.faults', 'KILLS') },
+  storage: { size: 100, run: larger('test/core/identity/storage.faults.test.ts', 'KILLS') },
   /** Floods an edge with N hostile requests per second, while 500 clients use it. */
   flood: { size: 1_500, run: (perSecond, { print }) => floodAsAProgram(perSecond, print) },
   /**
