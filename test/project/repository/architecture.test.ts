@@ -19,6 +19,56 @@ const lines = (count: number) => 'let x = 1\n'.repeat(count)
 
 const CAUGHT: readonly Case[] = [
   {
+    rule: 'tiers',
+    what: 'a stable feature importing an experimental one',
+    files: { 'client/mail/a.ts': `import '../experimental/private/index.ts'` },
+  },
+  {
+    rule: 'tiers',
+    what: 'a stable entry point importing an experimental one',
+    files: { 'client/react.ts': `import './experimental/network.ts'` },
+  },
+  {
+    rule: 'tiers',
+    what: 'the command importing experimental code',
+    files: { 'cli/a.ts': `import './experimental/peer/index.ts'` },
+  },
+  {
+    rule: 'tiers',
+    what: 'a feature that is in no tier',
+    files: { 'client/polls/a.ts': `let a` },
+  },
+  {
+    rule: 'tiers',
+    what: 'the core importing rooms',
+    files: { 'protocol/core/a.ts': `import '../rooms/a.ts'` },
+  },
+  {
+    rule: 'tiers',
+    what: 'the Worker importing the imitation of Cloudflare',
+    files: { 'workers/routing/a.ts': `import '../core/testing/a.ts'` },
+  },
+  {
+    rule: 'features',
+    what: 'rooms importing a feature',
+    files: { 'client/rooms/a.ts': `import '../features/users/index.ts'` },
+  },
+  {
+    rule: 'features',
+    what: 'the rate limits importing a feature',
+    files: { 'workers/rate-limit/a.ts': `import '../mail/index.ts'` },
+  },
+  {
+    rule: 'core-entry',
+    what: 'a feature importing a file of rooms',
+    files: { 'client/features/media/a.ts': `import '../../rooms/a.ts'` },
+  },
+  {
+    rule: 'core-tests',
+    what: 'a test of rooms using a feature',
+    files: { 'test/rooms/a.ts': `import '../features/users/a.ts'` },
+  },
+  {
     rule: 'core-entry',
     what: 'a feature importing an inner file of the core',
     files: { 'client/mail/a.ts': `import type { A } from '../core/link/links.ts'` },
@@ -26,7 +76,7 @@ const CAUGHT: readonly Case[] = [
   {
     rule: 'core-layers',
     what: 'a layer importing a higher one',
-    files: { 'client/core/link/a.ts': `await import('../room/a.ts')` },
+    files: { 'client/core/link/a.ts': `await import('../../rooms/a.ts')` },
   },
   {
     rule: 'core-layers',
@@ -136,7 +186,7 @@ const CAUGHT: readonly Case[] = [
   {
     rule: 'features',
     what: 'a feature importing more than the public entry of another',
-    files: { 'client/compute/a.ts': `import '../dht/queries.ts'` },
+    files: { 'client/experimental/compute/a.ts': `import '../../dht/queries.ts'` },
   },
   {
     rule: 'features',
@@ -152,8 +202,8 @@ const CAUGHT: readonly Case[] = [
     rule: 'features',
     what: 'two features built on each other',
     files: {
-      'client/dht/a.ts': `import '../compute/index.ts'`,
-      'client/compute/a.ts': `import '../dht/index.ts'`,
+      'client/dht/a.ts': `import '../experimental/compute/index.ts'`,
+      'client/experimental/compute/a.ts': `import '../../dht/index.ts'`,
     },
   },
   {
@@ -290,6 +340,26 @@ const CAUGHT: readonly Case[] = [
 
 const PASSED: readonly Case[] = [
   {
+    rule: 'tiers',
+    what: 'an experimental feature importing a stable one',
+    files: { 'client/experimental/games/a.ts': `import '../../features/documents/index.ts'` },
+  },
+  {
+    rule: 'tiers',
+    what: 'the list of features importing an experimental one',
+    files: { 'workers/features.ts': `export { a } from './experimental/private/index.ts'` },
+  },
+  {
+    rule: 'tiers',
+    what: 'rooms importing the core',
+    files: { 'workers/rooms/a.ts': `import '../core/a.ts'` },
+  },
+  {
+    rule: 'features',
+    what: 'a feature importing the protocol of rooms',
+    files: { 'workers/features/compat/peerjs/a.ts': `import '../../../../protocol/rooms/a.ts'` },
+  },
+  {
     rule: 'function-length',
     what: 'blank lines and comments beyond the limit',
     files: { 'client/a.ts': `function f() {\n\n// a\n/*\n * b\n */\n${lines(68)}}` },
@@ -302,7 +372,7 @@ const PASSED: readonly Case[] = [
   {
     rule: 'core-layers',
     what: 'a layer importing a lower one',
-    files: { 'client/core/room/a.ts': `import '../link/a.ts'` },
+    files: { 'client/rooms/a.ts': `import '../core/link/a.ts'` },
   },
   {
     rule: 'imports',
@@ -338,7 +408,9 @@ const PASSED: readonly Case[] = [
   {
     rule: 'features',
     what: 'a feature importing the public entry of its base, and its protocol',
-    files: { 'client/compute/a.ts': `import '../dht/index.ts'; import '../../protocol/dht/a.ts'` },
+    files: {
+      'client/experimental/compute/a.ts': `import '../../dht/index.ts'; import '../../../protocol/dht/a.ts'`,
+    },
   },
   {
     rule: 'features',
@@ -360,7 +432,7 @@ const PASSED: readonly Case[] = [
     what: 'a contract test importing entry points, and the helper that starts an edge',
     files: {
       'test/contract/a.test.ts': `import '../../client/mail.ts'; import '../support/local-edge.ts'`,
-      'test/support/local-edge.ts': `import '../../protocol/testing/controls.ts'`,
+      'test/support/local-edge.ts': `import '../../protocol/core/testing/controls.ts'`,
       'client/mail.ts': `import './mail/index.ts'`,
     },
   },

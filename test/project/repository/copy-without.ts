@@ -12,21 +12,12 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { featureFolders } from '../../../scripts/layout.ts'
 import { root } from '../../../scripts/paths.ts'
-import { GROUPS, withDependents } from './feature-bases.ts'
+import { withDependents } from './feature-bases.ts'
 
 export function featuresOf(layers: readonly string[]): readonly string[] {
-  const foldersIn = (...path: string[]) =>
-    readdirSync(join(root, ...path), { withFileTypes: true })
-      .filter((entry) => entry.isDirectory())
-      .map(({ name }) => name)
-  const names = layers.flatMap((layer) =>
-    foldersIn(layer).flatMap((name) =>
-      GROUPS.includes(name) ? foldersIn(layer, name).map((member) => `${name}/${member}`) : [name],
-    ),
-  )
-
-  return [...new Set(names)].filter((name) => !['core', 'testing'].includes(name))
+  return [...new Set(layers.flatMap((layer) => [...featureFolders(layer).keys()]))]
 }
 
 /**
@@ -41,12 +32,22 @@ export function copyWithout(features: readonly string[], layers: readonly string
 
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'), 'junction')
 
-  for (const feature of features.flatMap((each) => withDependents(each))) {
-    for (const layer of [...layers, 'protocol']) {
-      rmSync(join(copy, layer, feature), { recursive: true, force: true })
-      // The feature's own entry point, if it has one.
-      rmSync(join(copy, layer, `${feature}.ts`), { force: true })
-      removeExports(join(copy, layer), feature)
+  const removed = features.flatMap((each) => withDependents(each))
+  for (const layer of [...layers, 'protocol']) {
+    const folders = featureFolders(layer)
+    const tops = [layer, `${layer}/experimental`].map((top) => join(copy, top)).filter(existsSync)
+
+    for (const feature of removed) {
+      const folder = folders.get(feature)
+      if (folder !== undefined) {
+        rmSync(join(copy, folder), { recursive: true, force: true })
+      }
+
+      for (const top of tops) {
+        // The feature's own entry point, if it has one.
+        rmSync(join(top, `${feature}.ts`), { force: true })
+        removeExports(top, feature)
+      }
     }
   }
 
@@ -62,12 +63,10 @@ export function copyWithout(features: readonly string[], layers: readonly string
 function removeEntryPoints(copy: string): void {
   const path = join(copy, 'package.json')
   const manifest = JSON.parse(readFileSync(path, 'utf8'))
-  const deleted = featuresOf(['client']).filter(
-    (feature) => !existsSync(join(copy, 'client', feature)),
-  )
 
   for (const [entry, target] of Object.entries<{ default?: string }>(manifest.exports)) {
-    if (deleted.includes(target.default?.split(/[/.]+/)[3] ?? '')) {
+    const [, name] = /^\.\/dist\/(client\/.+)\.js$/.exec(target.default ?? '') ?? []
+    if (name !== undefined && !existsSync(join(copy, `${name}.ts`))) {
       delete manifest.exports[entry]
     }
   }

@@ -18,29 +18,16 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   'mail-history': ['documents', 'mail'],
   media: ['connections'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
-  node: ['connections', 'dht', 'documents', 'mail', 'peer-exchange', 'private', 'topics'],
+  node: ['connections', 'dht', 'mail', 'peer-exchange'],
+  peer: ['connections', 'dht', 'documents', 'node', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
-  react: [
-    'agreement',
-    'attachments',
-    'documents',
-    'games',
-    'mail',
-    'mail-history',
-    'topics',
-    'users',
-  ],
+  react: ['attachments', 'documents', 'topics', 'users'],
+  'react-hooks': ['agreement', 'games', 'mail', 'mail-history', 'react'],
   server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }
-
-/**
- * These folders are not features themselves. Each folder inside them is one, such as
- * `compat/peerjs`.
- */
-export const GROUPS: readonly string[] = ['admin', 'compat']
 
 /** Returns a feature and all features that are built on it. Throws if `BASES` contains a cycle. */
 export function withDependents(feature: string, below: readonly string[] = []): readonly string[] {

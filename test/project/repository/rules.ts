@@ -4,7 +4,8 @@
 import { posix } from 'node:path'
 import { type Node, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
-import { BASES, GROUPS } from './feature-bases.ts'
+import { featureOf, LAYERS, locate } from '../../../scripts/layout.ts'
+import { BASES } from './feature-bases.ts'
 import { readJson } from './repository-files.ts'
 import {
   commentsOf,
@@ -66,11 +67,13 @@ const REACH: Readonly<Record<string, Reach>> = {
 // Folders that do cryptography may import noble, for algorithms that platforms lack. They may also
 // await, because cryptography is asynchronous in every runtime. Machines request cryptographic
 // operations through effects.
-const CRYPTO_FOLDER = /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity|room\/delivery))\//
+const CRYPTO_FOLDER = /^protocol\/(?:(?:.+\/)?crypto|core\/(?:admission|identity)|rooms\/delivery)\//
 
 // These features run only in Node.
-const NODE_FOLDER = /^client\/node\//
+const NODE_FOLDER = /^client\/(?:features\/node|experimental\/peer)\//
 const NODE_PACKAGES = ['node:', 'node-datachannel', 'multicast-dns', '@silentbot1/nat-api']
+
+const REACT_FILE = /^client\/(?:react\.ts$|features\/react\/|experimental\/react-hooks\/)/
 
 // This is the only file that may import both the Worker and the Durable Objects, because wrangler
 // requires the entry file to export the object classes.
@@ -120,7 +123,7 @@ export const imports: Rule = (sources) =>
           return []
         }
 
-        if (/^client\/react(\/|\.ts$)/.test(source.path) && specifier === 'react') {
+        if (REACT_FILE.test(source.path) && specifier === 'react') {
           return []
         }
 
@@ -145,10 +148,9 @@ export const imports: Rule = (sources) =>
   })
 
 /**
- * The layers that are divided into a core and features. Other code may import only a feature's
- * public entry point, except that a dependent feature may also import the feature's protocol.
+ * Other code may import only a feature's public entry point, except that a dependent feature may
+ * also import the feature's protocol.
  */
-const DIVIDED = ['client', 'durable-objects', 'protocol', 'workers']
 const PUBLIC_ENTRY = 'index.ts'
 
 /** The backend builds its own client of a log from these parts, none of which needs a replica. */
@@ -161,25 +163,9 @@ const DOCUMENTS_FOR_SERVER = [
   'yjs.ts',
 ]
 
-interface Location {
-  readonly layer: string
-  /**
-   * `core` or a feature name. Undefined for the files that assemble a layer, such as
-   * client/create-client.ts.
-   */
-  readonly part: string | undefined
-  readonly rest: string
-}
-
-function locationOf(path: string): Location {
-  const [layer = '', ...rest] = path.split('/')
-  const part = rest.splice(0, GROUPS.includes(rest[0] ?? '') ? 2 : 1).join('/')
-  return { layer, part: rest.length === 0 ? undefined : part, rest: rest.join('/') }
-}
-
 /**
- * The core may not import any feature. The dashboard may import a feature's protocol, but only from
- * its own folder for that feature. A feature may import the core, its own folders, and the public
+ * The base may not import any feature. The dashboard may import a feature's protocol, but only from
+ * its own folder for that feature. A feature may import the base, its own folders, and the public
  * entry point and protocol of its declared bases.
  */
 export const features: Rule = (sources) =>
@@ -195,8 +181,8 @@ export const features: Rule = (sources) =>
 const DOCUMENT_INTERNALS = 'client/features/documents/internals.ts'
 
 function featureProblem(path: string, target: string): string | undefined {
-  const [from, to] = [locationOf(path), locationOf(target)]
-  if (!DIVIDED.includes(to.layer) || to.part === undefined || to.part === 'core') {
+  const [from, to] = [locate(path), locate(target)]
+  if (!LAYERS.includes(to.layer) || to.part === undefined || to.tier === 'base') {
     return undefined
   }
 
@@ -206,13 +192,13 @@ function featureProblem(path: string, target: string): string | undefined {
 
   // The playground's devices run an application, which imports the package's entry points.
   // In place of Yjs itself, they import what the documents re-export.
-  const isEntry = target === `client/${to.part}/index.ts` || target === DOCUMENT_INTERNALS
+  const isEntry = (to.layer === 'client' && to.rest === PUBLIC_ENTRY) || target === DOCUMENT_INTERNALS
   if (path.startsWith('dashboard/playground/device/') && isEntry) {
     return undefined
   }
 
-  if (from.layer === 'dashboard' || from.part === 'core') {
-    return `the core and the dashboard may not import the feature ${target}`
+  if (from.layer === 'dashboard' || from.tier === 'base') {
+    return `the base and the dashboard may not import the feature ${target}`
   }
 
   if (from.part === to.part) {
@@ -233,7 +219,12 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
-  const usesInternals = from.part === 'mail-history' || from.part === 'node'
+  // These are the experimental hooks of `react`, and are built from the same parts as the others.
+  if (from.part === 'react-hooks' && to.part === 'react') {
+    return undefined
+  }
+
+  const usesInternals = from.part === 'mail-history' || from.part === 'peer'
   if (usesInternals && target === DOCUMENT_INTERNALS) {
     return undefined
   }
@@ -247,7 +238,68 @@ function featureProblem(path: string, target: string): string | undefined {
   return isPublic ? undefined : `only ${to.part}/${PUBLIC_ENTRY} may be imported, not ${target}`
 }
 
-const CLIENT_CORE = 'client/core/'
+/**
+ * The only stable files that may import experimental code. Each puts features together, and has no
+ * logic that depends on them.
+ */
+const COMPOSITION_ROOTS = [
+  'dashboard/features.ts',
+  'durable-objects/features.ts',
+  'workers/features.ts',
+  'workers/index.ts',
+  // The `createClient()` of `waypost/node` switches on peer exchange.
+  'client/features/node/index.ts',
+]
+
+/**
+ * The only files of a layer's core that may import another part of the base in that layer. The
+ * client is not listed here, because its rooms are one of the `CORE_LAYERS`.
+ */
+const CORE_ABOVE_ROOMS = ['protocol/core/channels/messages.ts']
+
+/**
+ * Every folder of a layer belongs to a tier, and stable code imports nothing experimental. The core
+ * depends on the rest of the base only where it has to.
+ */
+export const tiers: Rule = (sources) =>
+  sources
+    .filter(({ path }) => PRODUCT.includes(areaOf(path)))
+    .flatMap((source) => {
+      const { layer, part, tier, folder } = locate(source.path)
+      const isInFolder = LAYERS.includes(layer) && part !== undefined
+      if (isInFolder && tier !== 'base' && featureOf(source.path) === undefined) {
+        return [violation(source.path, 1, `${folder} belongs in features/ or experimental/`)]
+      }
+
+      return importsOf(source).flatMap(({ specifier, line }) => {
+        const problem = tierProblem(source.path, targetOf(source, specifier) ?? '')
+        return problem === undefined ? [] : [violation(source.path, line, problem)]
+      })
+    })
+
+function tierProblem(path: string, target: string): string | undefined {
+  const [from, to] = [locate(path), locate(target)]
+
+  const mayUseExperiments = from.tier === 'experimental' || COMPOSITION_ROOTS.includes(path)
+  if (to.tier === 'experimental' && !mayUseExperiments) {
+    return `stable code may not import ${target}`
+  }
+
+  const isImitation = (file: string) => file.includes('/core/testing/')
+  if (isImitation(target) && !isImitation(path) && from.layer !== 'cli') {
+    return `only the command may import ${target}, which imitates Cloudflare`
+  }
+
+  const leavesCore = from.part === 'core' && to.tier === 'base' && to.part !== 'core'
+  const isChecked = from.layer === to.layer && from.layer !== 'client'
+  if (leavesCore && isChecked && !CORE_ABOVE_ROOMS.includes(path)) {
+    return `the core may not import ${target}`
+  }
+
+  return undefined
+}
+
+const isClientBase = (path = '') => areaOf(path) === 'client' && locate(path).tier === 'base'
 const CORE_ENTRIES = ['client/core/index.ts', 'client/core/internals.ts']
 
 /**
@@ -255,14 +307,11 @@ const CORE_ENTRIES = ['client/core/index.ts', 'client/core/internals.ts']
  */
 export const coreEntry: Rule = (sources) =>
   sources
-    .filter(
-      ({ path }) =>
-        areaOf(path) === 'client' && !['core', undefined].includes(locationOf(path).part),
-    )
+    .filter(({ path }) => areaOf(path) === 'client' && featureOf(path) !== undefined)
     .flatMap((source) =>
       importsOf(source).flatMap(({ specifier, line }) => {
         const target = targetOf(source, specifier)
-        if (!target?.startsWith(CLIENT_CORE) || CORE_ENTRIES.includes(target)) {
+        if (target === undefined || !isClientBase(target) || CORE_ENTRIES.includes(target)) {
           return []
         }
 
@@ -277,8 +326,8 @@ export const coreEntry: Rule = (sources) =>
     )
 
 /**
- * The folders and files of client/core, from the lowest layer to the highest. client/core/README.md
- * describes them.
+ * The folders and files of client/core, and client/rooms, from the lowest layer to the highest.
+ * client/core/README.md describes them.
  */
 const CORE_LAYERS = [
   'api',
@@ -294,7 +343,7 @@ const CORE_LAYERS = [
   'extensions.ts',
   'streams',
   'channels',
-  'room',
+  'rooms',
   'client-sender.ts',
   'incoming.ts',
   'client.ts',
@@ -311,9 +360,13 @@ const CORE_LAYERS = [
  * too.
  */
 export const coreLayers: Rule = (sources) => {
-  const layerOf = (path: string) => CORE_LAYERS.indexOf(path.split('/')[2] ?? '')
+  const layerOf = (path: string) => {
+    const [, part = '', name = ''] = path.split('/')
+    return CORE_LAYERS.indexOf(part === 'core' ? name : part)
+  }
+
   return sources
-    .filter(({ path }) => path.startsWith(CLIENT_CORE))
+    .filter(({ path }) => isClientBase(path))
     .flatMap((source) => {
       const layer = layerOf(source.path)
       if (layer < 0) {
@@ -322,7 +375,7 @@ export const coreLayers: Rule = (sources) => {
 
       return importsOf(source).flatMap(({ specifier, line }) => {
         const target = targetOf(source, specifier)
-        if (!target?.startsWith(CLIENT_CORE) || layerOf(target) <= layer) {
+        if (target === undefined || !isClientBase(target) || layerOf(target) <= layer) {
           return []
         }
 
@@ -332,32 +385,23 @@ export const coreLayers: Rule = (sources) => {
 }
 
 /**
- * The core's tests and the shared test helpers must work with all features deleted, so they may not
+ * The base's tests and the shared test helpers must work with all features deleted, so they may not
  * import any.
  */
-export const coreTests: Rule = (sources) => {
-  const folders = sources
-    .filter(({ path }) => DIVIDED.includes(areaOf(path)))
-    .map(({ path }) => locationOf(path).part)
-  const features = new Set(
-    folders.filter((part) => part !== undefined && !['core', 'testing'].includes(part)),
-  )
-
-  return sources
-    .filter(({ path }) => /^test\/(core|support)\//.test(path))
+export const coreTests: Rule = (sources) =>
+  sources
+    .filter(({ path }) => /^test\/(core|rooms|support)\//.test(path))
     .flatMap((source) =>
-      importsOf(source).flatMap(({ specifier, line }) => {
-        const { part } = locationOf(targetOf(source, specifier) ?? '')
-        return features.has(part)
-          ? [violation(source.path, line, `${specifier} belongs to a feature`)]
-          : []
-      }),
+      importsOf(source)
+        .filter(({ specifier }) => featureOf(targetOf(source, specifier) ?? '') !== undefined)
+        .map(({ specifier, line }) =>
+          violation(source.path, line, `${specifier} belongs to a feature`),
+        ),
     )
-}
 
 /** The contract suite, and the simulator's checker with the applications that it watches. */
-const CONTRACT = /^test\/(contract\/|sim\/clients\/contract\.ts$|topics\/client-simulation\.ts$)/
-const PRODUCT = [...DIVIDED, 'cli', 'dashboard']
+const CONTRACT = /^test\/(contract\/|sim\/clients\/contract\.ts$|.*\/client-simulation\.ts$)/
+const PRODUCT = [...LAYERS, 'cli', 'dashboard']
 
 /** The sources of the package's entry points. */
 const ENTRY_POINTS = [
@@ -448,7 +492,8 @@ export const cycles: Rule = (sources) => {
   const known = new Set(sources.map(({ path }) => path))
   const targets = new Map(
     sources.map((source) => {
-      const folder = /^client\/(?!core\/)[^/]+\//.exec(source.path)?.[0]
+      const isFeature = areaOf(source.path) === 'client' && featureOf(source.path) !== undefined
+      const folder = isFeature ? `${locate(source.path).folder}/` : undefined
       const all = importsOf(source).map(({ specifier, isStatic }) => {
         const target = targetOf(source, specifier)
         return !isStatic && folder !== undefined && target?.startsWith(folder) ? undefined : target
@@ -677,6 +722,7 @@ export const explicitExports: Rule = (sources) =>
 export const RULES: Readonly<Record<string, Rule>> = {
   imports,
   features,
+  tiers,
   'core-entry': coreEntry,
   'core-layers': coreLayers,
   'core-tests': coreTests,
