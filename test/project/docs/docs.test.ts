@@ -75,8 +75,8 @@ describe('documents', () => {
     const blocks = [...read('client/core/README.md').matchAll(/```ts\n([\s\S]*?)```/g)]
     const tested = ['frames', 'machine', 'index'].map((name) =>
       read(`test/core/features/roll-call/${name}.ts`)
-        .replaceAll("from './", "from '../../protocol/roll-call/")
-        .replaceAll(/(?:\.\.\/){4}(?:client|protocol)\//g, '../'),
+        .replaceAll("from './", "from '../../../protocol/experimental/roll-call/")
+        .replaceAll(/(?:\.\.\/){4}(?:client|protocol)\//g, '../../'),
     )
 
     expect(blocks.slice(0, tested.length).map(([, code]) => code)).toEqual(tested)
