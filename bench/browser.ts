@@ -1,7 +1,7 @@
 // Starts Chromium for a benchmark.
 
 import { type CDPSession, chromium, type LaunchOptions, type Page } from 'playwright-core'
-import { launchOptions } from '../test/support/browser.ts'
+import { launchOptions } from '../test/support/pages/browser.ts'
 import { trustFlag } from './front.ts'
 
 export type NewPage = () => Promise<Page>

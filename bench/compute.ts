@@ -5,8 +5,8 @@
 import type { Page } from 'playwright-core'
 import { allDirect, allMet, openComputeIn } from '../test/experimental/compute/pages.ts'
 import { roundMs } from '../test/experimental/compute/scenarios.ts'
-import { TestBrowser } from '../test/support/browser.ts'
-import { LocalEdge } from '../test/support/local-edge.ts'
+import { TestBrowser } from '../test/support/pages/browser.ts'
+import { LocalEdge } from '../test/support/servers/local-edge.ts'
 import { type Benchmark, type Row, row } from './benchmark.ts'
 import { stopObservingNetwork } from './browser.ts'
 

@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { type BuildOptions, build } from 'esbuild'
 import { root } from '../scripts/paths.ts'
 import { sourceConfig, workerBundle } from '../scripts/source-edge.ts'
-import { logText } from '../test/support/child-output.ts'
-import { TEST_SECRET } from '../test/support/passes.ts'
-import { launchWorker } from '../test/support/workerd.ts'
+import { logText } from '../test/support/servers/child-output.ts'
+import { TEST_SECRET } from '../test/support/clients/passes.ts'
+import { launchWorker } from '../test/support/servers/workerd.ts'
 import type { Side } from './benchmark.ts'
 
 export interface Worker {

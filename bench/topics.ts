@@ -11,7 +11,7 @@ import { type MessageSigner, TopicSignatures } from '../protocol/features/topics
 import { encodeFrames, type TopicFrame } from '../protocol/features/topics/frames.ts'
 import { CERTIFICATE_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/features/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../protocol/features/topics/message.ts'
-import { createSubprotocols, hash } from '../test/support/passes.ts'
+import { createSubprotocols, hash } from '../test/support/clients/passes.ts'
 import {
   type Benchmark,
   inTurns,

@@ -9,7 +9,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { subscribe } from 'node:diagnostics_channel'
 import type { ReadyWaypost } from '../client/index.ts'
-import { connect, type NodeOptions } from '../test/support/relay-client.ts'
+import { connect, type NodeOptions } from '../test/support/clients/relay-client.ts'
 
 /**
  * The parts of undici's request that are used here:

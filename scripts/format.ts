@@ -3,7 +3,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { read } from '../test/project/repository/repository-files.ts'
+import { read } from './repository/repository-files.ts'
 import { runBiome } from './format/biome.ts'
 import { problemsOf, textFiles, wrapFile } from './format/files.ts'
 import { root } from './paths.ts'

@@ -1,7 +1,7 @@
 // `npm run lint` runs Biome's linter, and checks that `npm run format` would change nothing. It
 // prints only problems.
 
-import { read } from '../test/project/repository/repository-files.ts'
+import { read } from './repository/repository-files.ts'
 import { runBiome } from './format/biome.ts'
 import { problemsOf, textFiles } from './format/files.ts'
 

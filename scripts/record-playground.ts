@@ -7,8 +7,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import sharp from 'sharp'
 import { PlaygroundPage } from '../test/dashboard/playground-page.ts'
-import { startChromium } from '../test/support/browser.ts'
-import { freePort } from '../test/support/local-edge.ts'
+import { startChromium } from '../test/support/pages/browser.ts'
+import { freePort } from '../test/support/servers/local-edge.ts'
 import { root } from './paths.ts'
 
 const TARGET = join(root, 'docs', 'images', 'playground.gif')

@@ -1,7 +1,7 @@
 // Runs y-websocket's own server or Hocuspocus in a process of its own. Both keep documents only in
 // memory. The process sends its port to its parent, and exits when the parent does.
 
-import { freePort } from '../../test/support/local-edge.ts'
+import { freePort } from '../../test/support/servers/local-edge.ts'
 
 const port = await freePort()
 if (process.argv[2] === 'hocuspocus') {

@@ -8,7 +8,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { TestBrowser } from '../../test/support/browser.ts'
+import { TestBrowser } from '../../test/support/pages/browser.ts'
 import { root } from '../paths.ts'
 import { SCENES } from './scenes.ts'
 import { DESKTOP, withExample } from './stage.ts'

@@ -6,7 +6,7 @@ import { ensureDevVars } from '../../cli/dev-vars.ts'
 import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
 import { NextjsApp } from '../../test/examples/nextjs-app.ts'
-import type { TestBrowser } from '../../test/support/browser.ts'
+import type { TestBrowser } from '../../test/support/pages/browser.ts'
 
 export const DESKTOP = { width: 1080, height: 680 }
 

@@ -1,6 +1,6 @@
 // Decides how each kind of file is wrapped. CONTRIBUTING.md lists the lines that may stay longer.
 
-import { trackedFiles } from '../../test/project/repository/repository-files.ts'
+import { trackedFiles } from '../repository/repository-files.ts'
 import { WIDTH } from './biome.ts'
 import { wrapCssComments, wrapLineComments, wrapProVerifComments } from './comments.ts'
 import { formatMarkdown } from './markdown.ts'

@@ -1,6 +1,6 @@
 // Collects everything that `npm run reference` writes.
 
-import { read } from '../../test/project/repository/repository-files.ts'
+import { read } from '../repository/repository-files.ts'
 import { CONTENTS } from '../docs/contents.ts'
 import { formatMarkdown } from '../format/markdown.ts'
 import { apiPage, fileOf, introductionOf, pathOf } from './api-pages.ts'

@@ -5,8 +5,8 @@
 import { posix } from 'node:path'
 import type { Node } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
-import { read, readJson } from '../../test/project/repository/repository-files.ts'
-import { parse, type Source, walk } from '../../test/project/repository/source.ts'
+import { read, readJson } from '../repository/repository-files.ts'
+import { parse, type Source, walk } from '../repository/source.ts'
 
 export interface Comment {
   readonly text: string

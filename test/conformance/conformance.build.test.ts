@@ -20,7 +20,7 @@ import {
   type RuntimeName,
 } from '../support/platforms/programs.ts'
 import { needs } from '../support/requirements.ts'
-import { TOKEN_SECRET } from '../support/tokens.ts'
+import { TOKEN_SECRET } from '../support/clients/tokens.ts'
 import { ENTRY_POINTS } from './installed-app.ts'
 import { isBrowser, type PagePeer, type Peer, Platforms, type ProcessPeer } from './peers.ts'
 

@@ -1,8 +1,8 @@
 // An edge that also serves the dashboard.
 
 import { dashboardFiles, writeDashboardAssets } from '../../scripts/build-dashboard.ts'
-import { cheapNodeIds } from '../support/cheap-node-ids.ts'
-import { type EdgeOptions, type EdgeVars, LocalEdge } from '../support/local-edge.ts'
+import { cheapNodeIds } from '../support/clients/cheap-node-ids.ts'
+import { type EdgeOptions, type EdgeVars, LocalEdge } from '../support/servers/local-edge.ts'
 
 export async function startEdgeWithDashboard(
   vars: EdgeVars = {},

@@ -2,7 +2,7 @@
 // action.
 
 import type { Locator, Page } from 'playwright-core'
-import type { TestBrowser } from '../support/browser.ts'
+import type { TestBrowser } from '../support/pages/browser.ts'
 
 // Console errors that tests cause on purpose: refused requests, and an edge that is down.
 const EXPECTED =

@@ -3,8 +3,8 @@
 
 import type { Page, WebSocket } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { TestBrowser } from '../support/browser.ts'
-import type { LocalEdge } from '../support/local-edge.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
+import type { LocalEdge } from '../support/servers/local-edge.ts'
 import { expectStatedOutput, SAMPLES } from '../support/samples.ts'
 import { seriousFindings } from './axe.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'

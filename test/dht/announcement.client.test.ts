@@ -8,7 +8,7 @@ import { encodeOwnAnnouncement } from '../../client/dht/announcements.ts'
 import { ownEdges } from '../../client/dht/index.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
-import { stubHost } from '../support/stub-host.ts'
+import { stubHost } from '../support/clients/stub-host.ts'
 
 const SAID = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
 const OURS = {

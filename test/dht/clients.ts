@@ -2,8 +2,8 @@
 
 import { type Dht, openDht } from '../../client/dht/index.ts'
 import type { ReadyWaypost } from '../../client/index.ts'
-import { newRoom, openClient } from '../support/clients.ts'
-import type { NodeOptions } from '../support/relay-client.ts'
+import { newRoom, openClient } from '../support/clients/clients.ts'
+import type { NodeOptions } from '../support/clients/relay-client.ts'
 
 export interface DhtPeer {
   readonly id: string

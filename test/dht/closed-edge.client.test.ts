@@ -5,9 +5,9 @@ import { Tokens } from '../../client/core/edge/tokens.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { Republisher } from '../../client/dht/republisher.ts'
 import { createToken } from '../../client/features/server/index.ts'
-import { codeOf, openClient } from '../support/clients.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { codeOf, openClient } from '../support/clients/clients.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
+import { CLOSED, TOKEN_SECRET, withAccess } from '../support/clients/tokens.ts'
 
 it('serves the DHT only to users whose token grants the dht right', async () => {
   const edge = await LocalEdge.start({ vars: CLOSED })

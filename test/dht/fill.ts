@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { ROOTS } from '../../protocol/dht/key-space.ts'
 import { ShardTree } from '../../protocol/dht/shard-tree.ts'
-import { LocalEdge } from '../support/local-edge.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { keyOf } from './records/sample-records.ts'
 import type { Order, Outcome } from './shard-edge/commands.ts'
 

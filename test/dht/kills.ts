@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { sleep } from '../mail/traffic/transport.ts'
-import { LocalEdge } from '../support/local-edge.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { keyOf } from './records/sample-records.ts'
 import type { Order, Outcome } from './shard-edge/commands.ts'

@@ -4,7 +4,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { ContentProvider } from '../../client/dht/content/content-provider.ts'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'
-import { deviceClock } from '../support/device-clock.ts'
+import { deviceClock } from '../support/time/device-clock.ts'
 
 describe('republisher', () => {
   afterEach(() => {

@@ -1,7 +1,7 @@
 // Tests the DHT on devices whose date is wrong, against a real edge whose date is right.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { LocalEdge } from '../support/local-edge.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { openPeer } from './clients.ts'
 
 const HOUR_MS = 3_600_000

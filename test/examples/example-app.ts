@@ -19,8 +19,8 @@ import { exampleFiles } from '../../cli/examples.ts'
 import { writeWorkerConfig } from '../../cli/init.ts'
 import { installFolder } from '../../scripts/install-folder.ts'
 import { root } from '../../scripts/paths.ts'
-import { logStreams } from '../support/child-output.ts'
-import { freePort } from '../support/local-edge.ts'
+import { logStreams } from '../support/servers/child-output.ts'
+import { freePort } from '../support/servers/local-edge.ts'
 
 const CLI = join(root, 'dist/cli/index.js')
 const env = {

@@ -11,9 +11,9 @@ import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import { packageSources } from '../../scripts/package-sources.ts'
 import { root } from '../../scripts/paths.ts'
-import { blockWebrtc, goesOffline, TestBrowser } from '../support/browser.ts'
-import { openClient } from '../support/clients.ts'
-import { LocalEdge } from '../support/local-edge.ts'
+import { blockWebrtc, goesOffline, TestBrowser } from '../support/pages/browser.ts'
+import { openClient } from '../support/clients/clients.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { expectAccessible } from './accessibility.ts'
 
 let edge: LocalEdge

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { root } from '../../scripts/paths.ts'
-import { TestBrowser } from '../support/browser.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
 import { ExampleApp } from './example-app.ts'
 
 const PAGE_LOAD = { headers: { Accept: 'text/html' } }

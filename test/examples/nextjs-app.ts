@@ -18,7 +18,7 @@ import type { Page } from 'playwright-core'
 import { exampleFiles, writeFiles } from '../../cli/examples.ts'
 import { installFolder } from '../../scripts/install-folder.ts'
 import { dist, root } from '../../scripts/paths.ts'
-import { freePort } from '../support/local-edge.ts'
+import { freePort } from '../support/servers/local-edge.ts'
 import type { RunningApp } from './example-app.ts'
 
 const MODULES = join(root, 'examples/nextjs/node_modules')

@@ -4,9 +4,9 @@
 
 import type { Page, WebSocket } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../support/browser.ts'
-import { FlakyProxy } from '../support/flaky-proxy.ts'
-import { freePort } from '../support/local-edge.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
+import { FlakyProxy } from '../support/network/flaky-proxy.ts'
+import { freePort } from '../support/servers/local-edge.ts'
 import { expectAccessible } from './accessibility.ts'
 import type { RunningApp } from './example-app.ts'
 import { createPage, draw, NextjsApp, notesOf, serveFonts, signIn, signUp } from './nextjs-app.ts'

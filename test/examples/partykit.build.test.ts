@@ -2,7 +2,7 @@
 // in one Worker, and two tabs that use both.
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../support/browser.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
 import { ExampleApp } from './example-app.ts'
 
 let app: ExampleApp

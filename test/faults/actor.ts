@@ -2,7 +2,7 @@
 // through a separate proxy.
 
 import { join } from 'node:path'
-import type { FlakyProxy } from '../support/flaky-proxy.ts'
+import type { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import type { ClientName } from './events.ts'
 import { record } from './history.ts'
 import { type Conditions, NORMAL_CONDITIONS, type Transport } from './host.ts'

@@ -2,7 +2,7 @@
 // halfway.
 
 import { hash } from 'node:crypto'
-import { connect } from '../support/node-client.ts'
+import { connect } from '../support/clients/node-client.ts'
 
 const waypost = await connect(process.argv[2]!, { webrtc: false })
 const room = await waypost.room('room').ready

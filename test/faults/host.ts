@@ -3,7 +3,7 @@
 
 import type { ReadyWaypost } from '../../client/index.ts'
 import { createIdentitySecret, createToken } from '../../client/features/server/index.ts'
-import type { ConnectOptions } from '../support/connect.ts'
+import type { ConnectOptions } from '../support/clients/connect.ts'
 import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'

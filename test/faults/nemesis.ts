@@ -3,7 +3,7 @@
 // except two of the same kind on one actor.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { FlakyProxy } from '../support/flaky-proxy.ts'
+import type { FlakyProxy } from '../support/network/flaky-proxy.ts'
 import type { Actor } from './actor.ts'
 import type { Cluster } from './cluster.ts'
 import { Random } from './payloads.ts'

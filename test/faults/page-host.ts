@@ -1,7 +1,7 @@
 // The script of a page that runs one client. The cluster injects `recordEvent` into the page, and
 // controls the client through `host`.
 
-import { connect } from '../support/connect.ts'
+import { connect } from '../support/clients/connect.ts'
 import { directLinks } from './direct-links.ts'
 import type { Event } from './events.ts'
 import { Host } from './host.ts'

@@ -7,11 +7,11 @@ import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { dist, root } from '../../scripts/paths.ts'
-import type { TestBrowser } from '../support/browser.ts'
-import { bundled } from '../support/bundles.ts'
-import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
-import { logStreams } from '../support/child-output.ts'
-import { pageScript } from '../support/page-script.ts'
+import type { TestBrowser } from '../support/pages/browser.ts'
+import { bundled } from '../support/pages/bundles.ts'
+import { cheapNodeIdsBundled } from '../support/clients/cheap-node-ids.ts'
+import { logStreams } from '../support/servers/child-output.ts'
+import { pageScript } from '../support/pages/page-script.ts'
 import type { ClientName, Event } from './events.ts'
 import { machineMs, record } from './history.ts'
 import type { Host } from './host.ts'
@@ -162,7 +162,7 @@ export class BrowserRuntime implements Runtime {
   }
 
   static async start(history: string): Promise<BrowserRuntime> {
-    const { TestBrowser } = await import('../support/browser.ts')
+    const { TestBrowser } = await import('../support/pages/browser.ts')
     const browser = await TestBrowser.launch({ ownProcess: true })
     return new BrowserRuntime(browser, await browser.emptyPage(), history)
   }

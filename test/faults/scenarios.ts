@@ -4,7 +4,7 @@
 // about a minute and a half. Some outages are shorter than the 30-second grace period, and some are
 // longer. The seed chooses the affected actors, the kinds of fault and their exact lengths.
 
-import { TOKEN_SECRET } from '../support/tokens.ts'
+import { TOKEN_SECRET } from '../support/clients/tokens.ts'
 import type { Actor, ActorOptions } from './actor.ts'
 import { type Nemesis, OUTAGES } from './nemesis.ts'
 import type { Scenario } from './run-scenario.ts'

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { Reader } from '../../protocol/core/base/bytes.ts'
-import { read, trackedFiles } from '../project/repository/repository-files.ts'
+import { read, trackedFiles } from '../../scripts/repository/repository-files.ts'
 import { checkDecoder } from '../support/decoder.ts'
 import { byName, FEATURES, lineOf, loadDecoders, readCorpus, readList } from './corpus.ts'
 import { NOT_FUZZED } from './not-fuzzed.ts'

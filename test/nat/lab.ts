@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { type BrowserContext, chromium, type Page } from 'playwright-core'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 import { root } from '../../scripts/paths.ts'
-import { pageSdk } from '../support/browser.ts'
+import { pageSdk } from '../support/pages/browser.ts'
 
 const EMULATOR = join(import.meta.dirname, 'emulator')
 const NATLAB = join(EMULATOR, 'natlab')

@@ -3,7 +3,7 @@
 // pair disconnects or loses a message.
 
 import type { Page } from 'playwright-core'
-import type { Report } from '../support/report.ts'
+import type { Report } from '../support/clients/report.ts'
 import type { Lab } from './lab.ts'
 import { enter } from './pairs.ts'
 

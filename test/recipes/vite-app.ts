@@ -9,7 +9,7 @@ import vue from '@vitejs/plugin-vue'
 import { build, createServer, type InlineConfig, preview } from 'vite'
 import { packageSources } from '../../scripts/package-sources.ts'
 import { root } from '../../scripts/paths.ts'
-import { freePort } from '../support/local-edge.ts'
+import { freePort } from '../support/servers/local-edge.ts'
 import { GENERATED } from './setup.ts'
 
 const configOf = (recipe: string): InlineConfig => ({

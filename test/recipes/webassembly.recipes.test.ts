@@ -3,8 +3,8 @@
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../support/browser.ts'
-import { LocalEdge } from '../support/local-edge.ts'
+import { TestBrowser } from '../support/pages/browser.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import { GENERATED } from './setup.ts'
 import { serveRecipe } from './vite-app.ts'
 

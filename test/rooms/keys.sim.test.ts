@@ -5,7 +5,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { CARD_LIFETIME_MS } from '../../protocol/core/link/limits.ts'
 import { FORMER_HOLDER_MS } from '../../protocol/rooms/delivery/keys.ts'
 import { fillRoom, join, type Member, numbers, ROOM_SIZES, watch } from '../contract/members.ts'
-import { FakeRequest } from '../sim/clients/http.ts'
+import { FakeRequest } from '../sim/clients/platform/http.ts'
 import { HOUR, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
 import { clientOf, EdgeInClient } from './edge-in-client.ts'
 

@@ -1,6 +1,6 @@
 // Counts what a crowded room costs with real clients, real cryptography and workerd. All clients
 // share this process, so they join one after another, and times would say nothing about a room.
-// test/sim/clients/crowded-room.ts measures those.
+// test/sim/clients/scenarios/crowded-room.ts measures those.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ReadyRoom, ReadyWaypost } from '../../client/index.ts'
@@ -8,8 +8,8 @@ import * as t from '../../protocol/core/base/basic-codecs.ts'
 import { LINK_FRAME } from '../../protocol/core/link/frames.ts'
 import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
-import { connect } from '../support/connect.ts'
-import { LocalEdge } from '../support/local-edge.ts'
+import { connect } from '../support/clients/connect.ts'
+import { LocalEdge } from '../support/servers/local-edge.ts'
 import type { LongRunResult } from '../support/long-run.ts'
 import {
   GOALS,

@@ -1,5 +1,5 @@
 // A feature takes part in shared test machinery by having a file with an agreed name among its
-// tests, such as page-sdk.ts. This finds those files, so that no list has to name them.
+// tests, such as pages/page-sdk.ts. This finds those files, so that no list has to name them.
 
 import { readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'

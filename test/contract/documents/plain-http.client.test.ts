@@ -2,7 +2,7 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { openDocument } from '../../../client/features/documents/index.ts'
-import { openClient } from '../../support/clients.ts'
+import { openClient } from '../../support/clients/clients.ts'
 
 it('says that a password needs crypto.subtle', async () => {
   vi.stubGlobal('crypto', { getRandomValues: crypto.getRandomValues.bind(crypto) })

@@ -4,9 +4,9 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { listDocuments, openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { replaceIdentity } from '../../../client/users.ts'
 import { body, saved, shows, text } from '../../features/documents/contents.ts'
-import { openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { deviceDirectory, secretOf } from '../../support/users.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

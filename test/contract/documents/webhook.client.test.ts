@@ -3,10 +3,10 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../../client/features/documents/index.ts'
-import { openClient } from '../../support/clients.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { Webhook } from '../../support/webhook.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { Webhook } from '../../support/servers/webhook.ts'
 
 const INTERVAL_MS = 10_000
 const HOUR_MS = 3_600_000

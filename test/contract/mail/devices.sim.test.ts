@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { DeviceReplacement } from '../../../client/users.ts'
-import { FakeResponse } from '../../sim/clients/http.ts'
+import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import {
   DAY,
   type Device,
@@ -14,8 +14,8 @@ import {
   type TabOptions,
   type Team,
 } from '../../sim/clients/team.ts'
-import { reportOf } from '../../support/report.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
 /** Opens a tab that records what happens to it, and waits until its mailbox has an outcome. */
 async function open(device: Device, options?: TabOptions) {

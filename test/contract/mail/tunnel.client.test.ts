@@ -4,10 +4,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { openClient } from '../../support/clients.ts'
-import { HttpOnlyProxy } from '../../support/http-only-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { HttpOnlyProxy } from '../../support/network/http-only-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 it('mail arrives through a proxy that blocks WebSockets', async () => {
   const edge = await LocalEdge.start()

@@ -4,9 +4,9 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type ReadyRoom, type ReadyWaypost, WaypostError } from '../../../client/index.ts'
-import { connect } from '../../support/connect.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { connect } from '../../support/clients/connect.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
 const CLIENTS = 8

@@ -1,7 +1,7 @@
 // Tests sections 1 to 3 of docs/guarantees.md in rooms, with whole clients in virtual time.
 
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { FakeWebSocket } from '../../sim/clients/network.ts'
+import { FakeWebSocket } from '../../sim/clients/platform/network.ts'
 import { MINUTE, SECOND, startTeam, type Team } from '../../sim/clients/team.ts'
 import { fillRoom, join, type Member, numbers, ROOM_SIZES, watch } from '../members.ts'
 

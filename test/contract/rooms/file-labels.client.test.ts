@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { IncomingFile, ReadyRoom } from '../../../client/index.ts'
-import { openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const BYTES = 'application/octet-stream'
 let edge: LocalEdge

@@ -1,7 +1,7 @@
 // Tests sections 5 and 6 of docs/guarantees.md, with whole clients in virtual time.
 
 import { describe, expect, it } from 'vitest'
-import { FakeRequest, FakeResponse } from '../../sim/clients/http.ts'
+import { FakeRequest, FakeResponse } from '../../sim/clients/platform/http.ts'
 import { errorCode, HOUR, MINUTE, SECOND, startTeam } from '../../sim/clients/team.ts'
 import { enter, fillRoom, join, ROOM_SIZES } from '../members.ts'
 

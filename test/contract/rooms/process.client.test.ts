@@ -3,9 +3,9 @@
 import { spawn } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
-import { newRoom } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 const proxies: FlakyProxy[] = []
@@ -29,7 +29,7 @@ interface Run {
 
 /** Runs a module in a separate Node process, as users would. Its output is collected in `lines`. */
 function program(source: string, url: string): Run {
-  const head = `import { connect } from './test/support/relay-client.ts'
+  const head = `import { connect } from './test/support/clients/relay-client.ts'
     const [url, room] = process.argv.slice(1)
     const say = (text) => void console.log(text)
   `

@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { Peer, ReadyRoom, ReadyWaypost, RoomHost } from '../../../client/index.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 interface Person {
   name: string

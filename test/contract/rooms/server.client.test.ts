@@ -2,10 +2,10 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type Backend, createBackend, SERVER_USER_ID } from '../../../client/features/server/index.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { IDENTITY_SECRET } from '../../support/users.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { CLOSED, TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { IDENTITY_SECRET } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 let backend: Backend

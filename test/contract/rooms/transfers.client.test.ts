@@ -12,9 +12,9 @@ import type {
   ReadyRoom,
   ReadyWaypost,
 } from '../../../client/index.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

@@ -1,9 +1,9 @@
 // Tests a sender that joins and leaves while another member is disconnected, using a real edge.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

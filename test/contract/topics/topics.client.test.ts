@@ -4,9 +4,9 @@
 import { randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { subscribe } from '../../features/topics/subscribers.ts'
 
 const VARS = { TEST_TOPIC_SOCKETS_MAX: 2, NETWORK_VIEW: 'open', REPORT_EVERY_MS: 60_000 }

@@ -1,9 +1,9 @@
 // Tests real clients against an edge whose `authorize` hook decides who may join a room.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { ACCESS_LEASE_MS } from '../../support/clients/tokens.ts'
 
 let edge: LocalEdge
 

@@ -13,8 +13,8 @@ import {
   returningFrom,
   upgrade,
 } from '../../support/edge/socket.ts'
-import { passFor } from '../../support/passes.ts'
-import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
+import { passFor } from '../../support/clients/passes.ts'
+import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 afterEach(() => void vi.restoreAllMocks())

@@ -25,8 +25,8 @@ import type {
 } from '../../../workers/core/feature.ts'
 import { leaseRoute } from '../../../workers/core/sockets.ts'
 import { settings } from '../../../workers/core/settings.ts'
-import { allowLimitOverrides } from '../../support/limit-overrides.ts'
-import { hash, passFor, TEST_SECRET } from '../../support/passes.ts'
+import { allowLimitOverrides } from '../../support/servers/limit-overrides.ts'
+import { hash, passFor, TEST_SECRET } from '../../support/clients/passes.ts'
 
 allowLimitOverrides()
 

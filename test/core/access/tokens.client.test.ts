@@ -10,16 +10,16 @@ import { meet } from '../../../client/core/host/meet.ts'
 import { type Access, createToken } from '../../../client/create-token.ts'
 import { WaypostError } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import {
   CLOSED,
   TOKEN_SECRET,
   TokenEndpoint,
   withAccess,
   withAccessFor,
-} from '../../support/tokens.ts'
+} from '../../support/clients/tokens.ts'
 
 const keys = { ES256: await generateKeyPair('ES256'), EdDSA: await generateKeyPair('EdDSA') }
 const jwks = {

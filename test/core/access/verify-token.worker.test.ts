@@ -8,7 +8,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Denial, verifyToken } from '../../../workers/core/access/authorization.ts'
 import { Unavailable } from '../../../workers/core/refusal.ts'
 import { settings } from '../../../workers/core/settings.ts'
-import { TEST_SECRET } from '../../support/passes.ts'
+import { TEST_SECRET } from '../../support/clients/passes.ts'
 
 const TOKEN_SECRET = 's'.repeat(32)
 const exp = 4e9

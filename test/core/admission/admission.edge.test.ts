@@ -15,8 +15,8 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { createSubprotocols, passFor, readPass } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { createSubprotocols, passFor, readPass } from '../../support/clients/passes.ts'
 import { deployedWith, roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]

@@ -19,7 +19,7 @@ import {
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import type { IdentityKey } from '../../../protocol/core/crypto/suite.ts'
-import { bidForPass } from '../../support/passes.ts'
+import { bidForPass } from '../../support/clients/passes.ts'
 import { random, suiteOf } from '../crypto/suites.ts'
 
 export const suite = await suiteOf('native')

@@ -27,8 +27,8 @@ import { derivePeerId, deriveSessionId } from '../../../protocol/core/identity/k
 import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { createJoinFrame, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { readPass } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { readPass } from '../../support/clients/passes.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'

@@ -11,7 +11,7 @@ import { encodePassRequest, hashAudience } from '../../../protocol/core/admissio
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { derivePeerId } from '../../../protocol/core/identity/keys.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
-import { bidForPass } from '../../support/passes.ts'
+import { bidForPass } from '../../support/clients/passes.ts'
 import {
   counting,
   hash,

@@ -10,9 +10,9 @@ import { PROOF_OF_WORK_BITS } from '../../../protocol/core/admission/limits.ts'
 import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { workDuring } from '../../support/frame-cost.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { workDuring } from '../../support/pages/frame-cost.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 
 declare global {
   var proofs: Pick<typeof Solver, 'solveChallenge'> & Pick<typeof Challenges, 'readChallenge'>

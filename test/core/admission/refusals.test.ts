@@ -13,7 +13,7 @@ import { checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/pass-issuer.ts'
 import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
 import { derivePeerId, isKeyOf } from '../../../protocol/core/identity/keys.ts'
-import { readPass } from '../../support/passes.ts'
+import { readPass } from '../../support/clients/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,

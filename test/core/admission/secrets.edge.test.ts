@@ -8,7 +8,7 @@ import { withCore } from '../../../workers/routing/core-feature.ts'
 import * as features from '../../../workers/features.ts'
 import { ADMIN_TOKEN, administered } from '../../support/edge/admin.ts'
 import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
-import { passFor, TEST_SECRET } from '../../support/passes.ts'
+import { passFor, TEST_SECRET } from '../../support/clients/passes.ts'
 
 const PREVIOUS = 'the-secret-before-this-one-of-no-deployment-'
 const LOGS = ['log', 'info', 'warn', 'error', 'debug', 'trace'] as const

@@ -24,7 +24,7 @@ import {
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { keyRing } from '../../../protocol/core/admission/pass-secret.ts'
-import { bidForPass } from '../../support/passes.ts'
+import { bidForPass } from '../../support/clients/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,

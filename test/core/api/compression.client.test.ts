@@ -8,8 +8,8 @@ import { getOpenRoom } from '../../../client/rooms/open-room.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { codeOf, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -9,8 +9,8 @@ import { UNACKNOWLEDGED } from '../../../client/core/link/handling.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { codeOf, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

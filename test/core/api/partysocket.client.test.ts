@@ -12,10 +12,10 @@ import {
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { createSubprotocols } from '../../support/passes.ts'
-import { reportOf } from '../../support/report.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 let edge: LocalEdge
 

@@ -9,10 +9,10 @@ import { getLinks } from '../../../client/core/internals.ts'
 import { RoomConnection } from '../../../client/rooms/room-connection.ts'
 import type { Channel, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { cheapenPasswords } from '../../support/cheap-passwords.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { NodeMember, newJoin } from '../../support/node-member.ts'
+import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { NodeMember, newJoin } from '../../support/clients/node-member.ts'
 
 cheapenPasswords()
 

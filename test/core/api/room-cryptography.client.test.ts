@@ -6,9 +6,9 @@ import { getClient } from '../../../client/core/client.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { LINK_FRAME } from '../../../protocol/core/link/frames.ts'
-import { newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { NodeMember } from '../../support/node-member.ts'
+import { newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { NodeMember } from '../../support/clients/node-member.ts'
 
 let edge: LocalEdge
 

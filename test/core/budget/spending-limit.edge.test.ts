@@ -5,7 +5,7 @@ import { SignalingRoom } from '../../../durable-objects/rooms/signaling-room.ts'
 import { ServiceObject } from '../../../durable-objects/core/service-object.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 const CAUSE = 'spending limit for Durable Objects'
 

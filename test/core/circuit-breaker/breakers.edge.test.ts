@@ -7,8 +7,8 @@ import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/cir
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, refusedFor, RoomSocket, upgrade } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 async function joinRefusal(room: string) {
   const join = createJoinFrame()

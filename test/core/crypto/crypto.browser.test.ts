@@ -3,8 +3,8 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 import type * as Differential from './differential.ts'
 import type { Report } from './differential.ts'
 import type * as Disagreements from './findings.ts'

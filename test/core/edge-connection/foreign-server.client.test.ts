@@ -15,9 +15,9 @@ import {
   SUBPROTOCOL,
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
-import { passFor, subjectOfRequest } from '../../support/passes.ts'
-import { reportOf } from '../../support/report.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { passFor, subjectOfRequest } from '../../support/clients/passes.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 const servers: Server[] = []
 afterEach(() => {

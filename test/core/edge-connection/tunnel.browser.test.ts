@@ -2,11 +2,11 @@
 // tunnelled over HTTP.
 
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { HttpOnlyProxy } from '../../support/http-only-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { areLinked, openPair, PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { HttpOnlyProxy } from '../../support/network/http-only-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { areLinked, openPair, PageClient } from '../../support/pages/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -8,7 +8,7 @@ import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type Server, serve } from '../../../bench/server.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 let edge: Server
 beforeAll(async () => {

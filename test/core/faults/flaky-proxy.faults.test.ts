@@ -4,7 +4,7 @@
 import { connect, createServer, type Socket } from 'node:net'
 import { expect, it } from 'vitest'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
 
 it('a connection that the proxy breaks delivers a prefix of the stream, without a gap', async () => {
   const accepted = Promise.withResolvers<Socket>()

@@ -4,9 +4,9 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 interface Member {
   readonly waypost: ReadyWaypost

@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { openClient } from '../../support/clients.ts'
-import { reportOf } from '../../support/report.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 it('counts the background failures of a feature, except those caused by closing the client', async () => {
   const waypost = await openClient('http://127.0.0.1:1')

@@ -7,8 +7,8 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { getApplicationRoom } from '../../../client/core/host/room-access.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { SECOND, startTeam, type Tab, type TabOptions, type Team } from '../../sim/clients/team.ts'
-import { reportOf } from '../../support/report.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import { encodeFrame } from './roll-call/frames.ts'
 
 it('names the member who does not answer, until the room closes', async () => {

@@ -4,8 +4,8 @@
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { cpuSeconds } from '../../../bench/process-cost.ts'
-import { logStreams } from '../../support/child-output.ts'
-import { type EdgeVars, LocalEdge } from '../../support/local-edge.ts'
+import { logStreams } from '../../support/servers/child-output.ts'
+import { type EdgeVars, LocalEdge } from '../../support/servers/local-edge.ts'
 import type { Tally } from './tally.ts'
 
 export interface FloodTerms {

@@ -25,8 +25,8 @@ import { joinSubprotocols } from '../../../protocol/rooms/upgrade-headers.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
-import { newJoin } from '../../support/node-member.ts'
-import { bidForPass, createSubprotocols } from '../../support/passes.ts'
+import { newJoin } from '../../support/clients/node-member.ts'
+import { bidForPass, createSubprotocols } from '../../support/clients/passes.ts'
 import { type Tally, tallied } from './tally.ts'
 
 const ROOM_SIZE = 5

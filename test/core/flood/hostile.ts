@@ -8,8 +8,8 @@ import { openSocket, type Socket } from '../../../bench/socket.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { splitFrames } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
-import { newJoin } from '../../support/node-member.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { newJoin } from '../../support/clients/node-member.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 /** Percentage of connections that perform each kind of attack. */
 const KINDS = {

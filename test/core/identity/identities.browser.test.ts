@@ -9,8 +9,8 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { IDENTITY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { makeBackup } from '../../../protocol/core/identity/storage/backup.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

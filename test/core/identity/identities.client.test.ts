@@ -10,7 +10,7 @@ import {
 } from '../../../client/core/identity/identity-manager.ts'
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
 import { as, create, directory, here, kill, program, url } from './identity-directory.ts'
 
 /** Starting a process takes a second, and much longer on a busy machine. */

@@ -14,7 +14,7 @@ import {
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../../scripts/paths.ts'
-import { logStreams } from '../../support/child-output.ts'
+import { logStreams } from '../../support/servers/child-output.ts'
 
 let server: Server
 export let url = ''
@@ -85,7 +85,7 @@ export async function kill(child: ChildProcess): Promise<void> {
  * lines that it has printed.
  */
 export function program(source: string): { child: ChildProcess; output: () => string[] } {
-  const head = `import { connect } from './test/support/relay-client.ts'
+  const head = `import { connect } from './test/support/clients/relay-client.ts'
     const [url, directory] = process.argv.slice(1)
     const say = (text) => console.log(text)
   `

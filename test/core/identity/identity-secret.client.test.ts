@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { createIdentitySecret } from '../../../client/create-token.ts'
 import type { IdentitySecret } from '../../../client/index.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
-import { secretOf } from '../../support/users.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { secretOf } from '../../support/clients/users.ts'
 import { directory, here, url } from './identity-directory.ts'
 
 const open = (secret: IdentitySecret, device = '', options = {}) =>

@@ -2,7 +2,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { goesOffline, TestBrowser } from '../../support/browser.ts'
+import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
 
 let browser: TestBrowser
 beforeAll(async () => {

@@ -3,8 +3,8 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 import { PERSISTENCE_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
 
 declare global {

@@ -13,7 +13,7 @@ import { openPersistentIdentity } from '../../../client/core/identity/identity-m
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { storageBelow } from '../../../client/core/identity/storage.ts'
-import { codeOf } from '../../support/clients.ts'
+import { codeOf } from '../../support/clients/clients.ts'
 import { create, directory, here } from './identity-directory.ts'
 import {
   bytesOf,

@@ -2,10 +2,10 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { openPair, PageClient } from '../../support/page-client.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { openPair, PageClient } from '../../support/pages/page-client.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 const PRESENCE_TIMEOUT_MS = 4_000
 

@@ -4,9 +4,9 @@
 import type { Page, Route } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { ChatPage } from '../../support/chat-page.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { ChatPage } from '../../support/pages/chat-page.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 /**
  * The goal is 50 kB in all, without native post-quantum algorithms. These limits catch regressions,

@@ -7,9 +7,9 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { ReadyRoom } from '../../../client/index.ts'
 import { root } from '../../../scripts/paths.ts'
-import { onPlainHttp, TestBrowser } from '../../support/browser.ts'
-import { newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { onPlainHttp, TestBrowser } from '../../support/pages/browser.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 declare global {
   var violations: string[]

@@ -1,7 +1,7 @@
 // Tests the client in a runtime that has a `window` but no page, as React Native does.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('imports, connects and chats where `window` exists without events, a document or a location', async () => {
   const edge = await LocalEdge.start()

@@ -8,7 +8,7 @@ import {
 } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { newPeer } from '../../support/edge/socket.ts'
-import { createSubprotocols, passFor } from '../../support/passes.ts'
+import { createSubprotocols, passFor } from '../../support/clients/passes.ts'
 import {
   codes,
   newAddress,

@@ -11,7 +11,7 @@ import { encode } from '../../../protocol/core/wire/frames.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { getAddressOrPrefix } from '../../../workers/core/client-address.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import {
   codes,
   newAddress,

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { createJoinFrame, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 const TOKEN = 'A'.repeat(43)

@@ -23,8 +23,8 @@ import { Tunnel } from '../../../workers/routing/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 
 /**

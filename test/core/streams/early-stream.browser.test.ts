@@ -3,9 +3,9 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Peer } from '../../../client/index.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 declare global {
   /** The number of bytes that arrived. This global exists only in the receiving page. */

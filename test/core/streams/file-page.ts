@@ -2,7 +2,7 @@
 // makes the path long enough for a large file to open extra connections.
 
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import type { Report } from '../../support/report.ts'
+import type { Report } from '../../support/clients/report.ts'
 
 const DELAY_MS = 25
 /** The most that `getRandomValues` fills at once. */

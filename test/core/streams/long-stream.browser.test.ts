@@ -2,9 +2,9 @@
 // and the edge restarts once.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { areLinked, openPair, type PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
 
 const BYTES = 21_000_000
 const CUTS = 5

@@ -5,9 +5,9 @@ import type { ByteStream } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { areLinked, openPair, type PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
 
 declare global {
   /** This page’s end of the most recently opened stream. */

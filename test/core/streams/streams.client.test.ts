@@ -5,9 +5,9 @@ import type { ByteStream, ReadyRoom, ReadyWaypost } from '../../../client/index.
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
-import { codeOf, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
+import { codeOf, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 let edge: LocalEdge
 

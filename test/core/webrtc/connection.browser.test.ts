@@ -2,10 +2,10 @@
 // directly.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { areLinked, openPair, PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { areLinked, openPair, PageClient } from '../../support/pages/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -1,9 +1,9 @@
 // Tests eight pages in one room. The edge is killed and restarted, and one page crashes.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { PageClient } from '../../support/pages/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -1,9 +1,9 @@
 // Tests that the errors of the browser's WebRTC are reported, and leave the link on the relay.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
+import { openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 let edge: LocalEdge
 

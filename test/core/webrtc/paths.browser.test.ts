@@ -2,9 +2,9 @@
 // the direct path opens again.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { goesOffline, TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { areLinked, openPair, type PageClient } from '../../support/page-client.ts'
+import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { areLinked, openPair, type PageClient } from '../../support/pages/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -2,9 +2,9 @@
 // reports the reason.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { openPair } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { openPair } from '../../support/pages/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

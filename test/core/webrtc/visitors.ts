@@ -7,8 +7,8 @@
 import type { Page } from 'playwright-core'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import type { LongRun } from '../../support/long-run.ts'
 
 declare global {

@@ -27,7 +27,7 @@ import {
   type SignalFrame,
   tryDecodeSignal,
 } from '../../../protocol/core/wire/signal-frames.ts'
-import { readPass } from '../../support/passes.ts'
+import { readPass } from '../../support/clients/passes.ts'
 import {
   annotated,
   type Block,

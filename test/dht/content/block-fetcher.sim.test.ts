@@ -6,7 +6,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { encodeBlockHead } from '../../../protocol/dht/block-exchange/frames.ts'
 import { SHA2_256 } from '../../../protocol/dht/types.ts'
 import { startTeam } from '../../sim/clients/team.ts'
-import { reportOf } from '../../support/report.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 const BLOCK = Uint8Array.of(1, 2, 3)
 

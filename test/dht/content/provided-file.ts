@@ -1,6 +1,6 @@
 // A file that one browser provides in the DHT, and others fetch.
 
-import type { PageClient } from '../../support/page-client.ts'
+import type { PageClient } from '../../support/pages/page-client.ts'
 
 export const FILE_BYTES = 8_000_000
 

@@ -2,9 +2,9 @@
 // waiting, so it is in a separate file that can run in parallel with other tests.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { PageClient } from '../../support/pages/page-client.ts'
 import { getFile, putFile, waitForProgress } from './provided-file.ts'
 
 let edge: LocalEdge

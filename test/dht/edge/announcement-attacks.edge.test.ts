@@ -8,7 +8,7 @@ import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { rootPrefix } from '../../../protocol/dht/key-space.ts'
 import { newAddress, requestRoute } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import { cidText, newPeer, RECORD_TYPE, randomBytes, signAnnouncement } from './http.edge.ts'
 
 const WEUR = { continent: 'EU', longitude: '2' }

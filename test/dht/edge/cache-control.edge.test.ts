@@ -7,8 +7,8 @@ import { createToken } from '../../../client/create-token.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
-import { passFor } from '../../support/passes.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { passFor } from '../../support/clients/passes.ts'
+import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { cidOf, fetchEdge, newPeer, putValue, randomBytes } from './http.edge.ts'
 
 /** Stores a value and an IPNS record, and returns the paths of the cacheable responses. */

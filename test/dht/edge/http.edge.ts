@@ -13,7 +13,7 @@ import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { type NewRecord, signRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 
 export const ORIGIN = 'https://edge.example'
 export const RECORD_TYPE = 'application/vnd.waypost.record'

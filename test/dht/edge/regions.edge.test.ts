@@ -10,7 +10,7 @@ import { readSignedRecord } from '../../../protocol/dht/records/signed-record.ts
 import type { Key, ShardRequest } from '../../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../../workers/dht/shard-client.ts'
 import { askWith } from '../../rooms/signaling-room/rooms.edge.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import {
   newPeer,
   ORIGIN,

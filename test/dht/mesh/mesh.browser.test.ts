@@ -2,9 +2,9 @@
 // edge is killed.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { PageClient } from '../../support/page-client.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { PageClient } from '../../support/pages/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

@@ -3,8 +3,8 @@
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { Agreement } from '../../../client/experimental/agreement/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { losesLock, TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { losesLock, TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 
 declare global {

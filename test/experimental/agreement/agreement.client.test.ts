@@ -16,8 +16,8 @@ import { getFeatureHost } from '../../../client/core/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { Bandwidth } from '../../../protocol/features/connections/bandwidth/machine.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 
 const ADMIN_TOKEN = 'A'.repeat(43)

@@ -3,10 +3,10 @@
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { Roster } from '../../../protocol/rooms/client/roster.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { CLOSED, withAccess } from '../../support/tokens.ts'
-import { newUser, openUser } from '../../support/users.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
+import { newUser, openUser } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

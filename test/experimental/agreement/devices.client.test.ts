@@ -8,8 +8,8 @@ import { type Agreement, openAgreement } from '../../../client/experimental/agre
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../../client/core/identity/identity-manager.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -17,8 +17,8 @@ import {
 import { sortPeers } from '../../../protocol/experimental/agreement/peer-order.ts'
 import { tryDecode } from '../../../protocol/core/base/basic-codecs.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { certify, realId, realProposal } from './signed-history.ts'
 
 const SOCKETS = 400

@@ -8,9 +8,9 @@ import { type AgreementOptions, openAgreement } from '../../../client/experiment
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../../client/core/internals.ts'
 import { CHECKPOINT_PAGE_DECISIONS } from '../../../protocol/experimental/agreement/limits.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import type { Report } from '../../support/report.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import type { Report } from '../../support/clients/report.ts'
 import { verdictOn } from './signed-history.ts'
 
 const SLOWLY = { timeout: 40_000 }

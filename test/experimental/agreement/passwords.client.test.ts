@@ -3,9 +3,9 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { getApplicationRoom } from '../../../client/core/host/room-access.ts'
-import { cheapenPasswords } from '../../support/cheap-passwords.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { cheapenPasswords } from '../../support/clients/cheap-passwords.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 cheapenPasswords()
 

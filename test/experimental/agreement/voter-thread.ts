@@ -5,7 +5,7 @@ import { on } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { type Agreement, openAgreement } from '../../../client/experimental/agreement/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import { connect } from '../../support/connect.ts'
+import { connect } from '../../support/clients/connect.ts'
 
 /**
  * Each command gets one response. `decide` responds with a proof once all of the thread's clients

@@ -11,9 +11,9 @@ import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { encodeFrame } from '../../../protocol/experimental/compute/frames.ts'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import type { Report } from '../../support/report.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import type { Report } from '../../support/clients/report.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

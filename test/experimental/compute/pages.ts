@@ -4,8 +4,8 @@
 import type { Page } from 'playwright-core'
 import type { Compute, Round } from '../../../client/experimental/compute/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import type { TestBrowser } from '../../support/browser.ts'
-import { pageScript } from '../../support/page-script.ts'
+import type { TestBrowser } from '../../support/pages/browser.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 
 declare global {
   var computing: {

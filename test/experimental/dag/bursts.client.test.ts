@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../../client/experimental/agreement/index.ts'
 import { openDag } from '../../../client/experimental/dag/index.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { agree, openAll, orderOf, SEATS } from './seats.ts'
 
 /**

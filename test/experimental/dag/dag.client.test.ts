@@ -11,8 +11,8 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { encode } from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { CONTENT, deriveScope, MESSAGE } from '../../../protocol/experimental/dag/crypto/wire.ts'
-import { codeOf, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { agree, type Four, openAll, orderOf } from './seats.ts'
 
 let edge: LocalEdge

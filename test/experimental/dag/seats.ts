@@ -4,7 +4,7 @@ import { type Agreement, openAgreement } from '../../../client/experimental/agre
 import type { Dag, DagOptions } from '../../../client/experimental/dag/api.ts'
 import { openDag } from '../../../client/experimental/dag/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
-import { openRoom } from '../../support/clients.ts'
+import { openRoom } from '../../support/clients/clients.ts'
 
 export type Four<Item> = [Item, Item, Item, Item]
 

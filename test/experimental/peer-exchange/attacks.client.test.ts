@@ -23,9 +23,9 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { signRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { encodePex, tryDecodePex } from '../../../protocol/experimental/peer-exchange/frames.ts'
-import { deviceClock } from '../../support/device-clock.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { stubHost } from '../../support/stub-host.ts'
+import { deviceClock } from '../../support/time/device-clock.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { stubHost } from '../../support/clients/stub-host.ts'
 
 /** The client's configured edge. Nothing listens at this address. */
 const OWN = 'https://127.0.0.1:1/'

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { startPeer } from '../../../client/experimental/peer/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
-import { openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { PeerProcess } from './peer-process.ts'
 
 it('runs as a listed hop with --hop-layer, serves a user, and exits cleanly', async () => {

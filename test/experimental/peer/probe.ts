@@ -4,7 +4,7 @@
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { getHeapCodeStatistics } from 'node:v8'
-import { installClock, jump } from '../../support/jumping-clock.ts'
+import { installClock, jump } from '../../support/time/jumping-clock.ts'
 
 export interface Sample {
   /** Heap size, excluding compiled code, which grows for days as V8 optimizes it. */

@@ -5,8 +5,8 @@ import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
 import { requestEdge } from '../../../client/experimental/private/requests.ts'
 import { createToken } from '../../../client/features/server/index.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 const TOKEN_SECRET = 'a-token-secret-of-tests-and-of-nothing-else'
 

@@ -4,8 +4,8 @@
 import { gzipSync } from 'node:zlib'
 import { build } from 'esbuild'
 import { root } from '../../../scripts/paths.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 
 /**
  * The work of a middle hop: it decrypts each cell from the incoming link, opens its box, and

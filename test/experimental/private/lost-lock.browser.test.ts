@@ -1,8 +1,8 @@
 // Tests private routes in a page from which the browser takes its locks.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { losesLock, TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { losesLock, TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('closes private routes whose lock is lost, because another tab can then open them', async () => {
   const [edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])

@@ -11,8 +11,8 @@ import {
 } from '../../../client/experimental/private/index.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import { toySuite } from '../../sim/toy-suite.ts'
-import type { ConnectOptions } from '../../support/connect.ts'
-import { connect } from '../../support/connect.ts'
+import type { ConnectOptions } from '../../support/clients/connect.ts'
+import { connect } from '../../support/clients/connect.ts'
 
 export interface PrivatePeer {
   readonly waypost: ReadyWaypost

@@ -8,9 +8,9 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openPrivateRoutes, type PrivateRoutesOptions } from '../../../client/experimental/private/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { codeOf } from '../../support/clients.ts'
-import type { ConnectOptions } from '../../support/connect.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf } from '../../support/clients/clients.ts'
+import type { ConnectOptions } from '../../support/clients/connect.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './peers.ts'
 
 /** The timeout is long because a busy machine misses ticks, which causes messages to be resent. */

@@ -13,8 +13,8 @@ import { confirmationId, privateMailboxId } from '../../../protocol/experimental
 import type { HopList } from '../../../protocol/experimental/private/directory.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { newPeer } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { hash, passFor } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { hash, passFor } from '../../support/clients/passes.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
 const directoryOf = (network: string) =>

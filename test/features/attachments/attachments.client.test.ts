@@ -11,9 +11,9 @@ import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window
 import { orAborted, sleep } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { deviceDirectory } from '../../support/users.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { deviceDirectory } from '../../support/clients/users.ts'
 import { digestOf, storedBytesAt } from './helpers.ts'
 
 const photo = new File([randomBytes(2.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })

@@ -1,7 +1,7 @@
 // Helpers for the tests of attachments that use a real edge.
 
 import { createHash } from 'node:crypto'
-import { ADMIN_TOKEN } from '../../support/cloud-edge.ts'
+import { ADMIN_TOKEN } from '../../support/servers/cloud-edge.ts'
 
 export async function digestOf(stream: ReadableStream<Uint8Array>): Promise<string> {
   const hash = createHash('sha256')

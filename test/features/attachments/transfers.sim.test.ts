@@ -8,7 +8,7 @@ import { CHUNK_BYTES } from '../../../protocol/features/attachments/limits.ts'
 import { WINDOW_CHUNKS_MAX } from '../../../protocol/features/attachments/window.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { createFile } from '../documents/simulated-file.ts'
-import { FakeResponse } from '../../sim/clients/http.ts'
+import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import {
   errorCode,
   HOUR,

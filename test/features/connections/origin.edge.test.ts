@@ -9,7 +9,7 @@ import {
   toGridCell,
 } from '../../../protocol/rooms/origin.ts'
 import { createJoinFrame, newPeer, RoomSocket } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 const BERLIN = { latitude: '52.5', longitude: '13.4', asn: 3320 }
 const TOKYO = { latitude: '35.7', longitude: '139.7', asn: 2516 }

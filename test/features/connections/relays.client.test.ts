@@ -17,12 +17,12 @@ import {
   toEndpointKey,
   tryDecodeFrame,
 } from '../../../protocol/features/connections/frames.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { freePort, LocalEdge } from '../../support/local-edge.ts'
-import { connect, type NodeOptions } from '../../support/node-client.ts'
-import { reportOf } from '../../support/report.ts'
-import { CLOSED, withAccess } from '../../support/tokens.ts'
-import { deviceDirectory, secretOf } from '../../support/users.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
+import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
+import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
 
 const patiently = { timeout: 60_000 }
 

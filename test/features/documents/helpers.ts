@@ -16,7 +16,7 @@ import {
   parsePage,
   READ_SUBPROTOCOL_PREFIX,
 } from '../../../protocol/features/documents/frames.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 
 export { body, saved, shows, synced, text } from './contents.ts'
 

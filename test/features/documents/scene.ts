@@ -25,9 +25,9 @@ import {
 } from '../../../protocol/features/documents/frames.ts'
 import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { type DocumentCopy, openCopy } from '../../sim/clients/document-copy.ts'
-import { FakeResponse } from '../../sim/clients/http.ts'
-import { ABNORMAL_CLOSE } from '../../sim/clients/network.ts'
-import { toyCrypto } from '../../sim/clients/platform.ts'
+import { FakeResponse } from '../../sim/clients/platform/http.ts'
+import { ABNORMAL_CLOSE } from '../../sim/clients/platform/network.ts'
+import { toyCrypto } from '../../sim/clients/platform/platform.ts'
 import {
   type Device,
   MINUTE,
@@ -37,7 +37,7 @@ import {
   type Team,
   type TeamOptions,
 } from '../../sim/clients/team.ts'
-import type { ServerSocket } from '../../sim/clients/workerd.ts'
+import type { ServerSocket } from '../../sim/clients/platform/workerd.ts'
 import { Member } from './members.ts'
 
 /** The name under which Ada creates the document. */

@@ -1,7 +1,7 @@
 // Drives caller-page.ts in any browser, and measures the audio and video that arrive there.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { pageScript, type ScriptedPage } from '../../support/page-script.ts'
+import { pageScript, type ScriptedPage } from '../../support/pages/page-script.ts'
 import type { actions } from './caller-page.ts'
 
 type Actions = typeof actions

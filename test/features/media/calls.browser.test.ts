@@ -6,9 +6,9 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { RoomCall } from '../../../client/calls.ts'
 import type { Endpoint } from '../../../client/core/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 interface Received {
   readonly from: string

@@ -3,9 +3,9 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser

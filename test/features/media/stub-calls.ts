@@ -4,7 +4,7 @@ import { vi } from 'vitest'
 import type { Endpoint, RoomAccess } from '../../../client/core/index.ts'
 import { getConnectivity, getRooms } from '../../../client/core/internals.ts'
 import { Calls } from '../../../client/features/media/calls.ts'
-import { stubHost } from '../../support/stub-host.ts'
+import { stubHost } from '../../support/clients/stub-host.ts'
 
 /** The client is called Ada, and shares one room with `members`. */
 export async function stubCalls(members: Endpoint[]) {

@@ -5,7 +5,7 @@ import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import type { AttemptInfo, PathInfo } from '../../../protocol/core/edge/bootstrap.ts'
 import { askWith } from '../../rooms/signaling-room/rooms.edge.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import { metricsObject, service } from './network.edge.ts'
 
 const SETTINGS = { REPORT_EVERY_MS: 200 }

@@ -4,8 +4,8 @@ import { extname } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { dashboardFiles } from '../../../scripts/build-dashboard.ts'
 import { OperatorPage } from '../../dashboard/network-page.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 const TYPES: Readonly<Record<string, string>> = {
   '.html': 'text/html',

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { STREAM_LIFETIME_MS } from '../../../protocol/features/monitoring/limits.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
 
 const POLL_MS = 15_000
 

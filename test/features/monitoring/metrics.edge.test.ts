@@ -9,7 +9,7 @@ import { allows, put } from '../../mail/edge/http.edge.ts'
 import { contactPut, newOwner } from '../../mail/support/participants.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { reportRoom, service } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 

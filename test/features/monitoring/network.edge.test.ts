@@ -10,8 +10,8 @@ import { roomObject } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { startRowMeter } from '../../support/edge/row-meter.ts'
 import { createJoinFrame, newPeer, RoomSocket } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import {
   asAdmin,
   EVERY_MS,

@@ -4,10 +4,10 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { seriousFindings } from '../../dashboard/axe.ts'
 import { startEdgeWithDashboard } from '../../dashboard/edge-with-dashboard.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { ADMIN_TOKEN } from '../../support/cli.ts'
-import type { LocalEdge } from '../../support/local-edge.ts'
-import { Webhook } from '../../support/webhook.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { ADMIN_TOKEN } from '../../support/servers/cli.ts'
+import type { LocalEdge } from '../../support/servers/local-edge.ts'
+import { Webhook } from '../../support/servers/webhook.ts'
 
 const EUROPE = { 'Test-CF': JSON.stringify({ continent: 'EU', longitude: 2 }) }
 const OCEANIA = { 'Test-CF': JSON.stringify({ continent: 'OC', longitude: 150 }) }

@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { buildSync } from 'esbuild'
 import { dist } from '../../../scripts/paths.ts'
-import { logStreams } from '../../support/child-output.ts'
+import { logStreams } from '../../support/servers/child-output.ts'
 import type { calls } from './agent-calls.ts'
 
 type Calls = typeof calls

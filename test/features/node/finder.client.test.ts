@@ -21,8 +21,8 @@ import { dhtSource } from '../../../client/features/node/sources.ts'
 import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../../client/node.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SOURCE_PERIOD_MS } from '../../../protocol/features/node/limits.ts'
-import { freePort, LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
+import { freePort, LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'
 
 interface Member {

@@ -3,7 +3,7 @@
 import { expect, onTestFinished } from 'vitest'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { nodeStatus, type Transport } from '../../../client/node.ts'
-import { connect, type NodeOptions } from '../../support/node-client.ts'
+import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
 
 /** An address at which nothing listens. */
 export const NO_EDGE = 'http://127.0.0.1:9'

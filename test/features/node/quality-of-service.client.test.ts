@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { areDirect, openNode } from './peers.ts'
 
 let edge: LocalEdge

@@ -13,9 +13,9 @@ import type { ReadyWaypost } from '../../../client/index.ts'
 import { nodeStatus } from '../../../client/node.ts'
 import { frameHeader } from '../../../protocol/features/node/frames.ts'
 import { SILENT_SOCKETS_MAX } from '../../../protocol/features/node/limits.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { comingFrom, LocalEdge } from '../../support/local-edge.ts'
-import { connect, type NodeOptions } from '../../support/node-client.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { comingFrom, LocalEdge } from '../../support/servers/local-edge.ts'
+import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
 import { areDirect, openNode, transportsOf, viaBetween } from './peers.ts'
 
 let edge: LocalEdge

@@ -14,11 +14,11 @@ import {
   SERVER_USER_ID,
 } from '../../../client/features/server/index.ts'
 import { findUser, listDevices, verifyUser } from '../../../client/features/users/api.ts'
-import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
-import { codeOf, newRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
-import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../../support/users.ts'
+import { ADMIN_TOKEN, runCli } from '../../support/servers/cli.ts'
+import { codeOf, newRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
+import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../../support/clients/users.ts'
 import { Browser } from './logins/login-app.ts'
 
 const vars = { ...CLOSED, ADMIN_TOKEN, IDENTITY_SECRET }

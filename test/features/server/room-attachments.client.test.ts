@@ -5,10 +5,10 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { attachments } from '../../../client/attachments.ts'
 import { openDocument } from '../../../client/features/documents/index.ts'
 import { type Access, createBackend, createToken } from '../../../client/features/server/index.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { newUser } from '../../support/users.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { newUser } from '../../support/clients/users.ts'
 
 const photo = new Blob(['a photo'])
 

@@ -19,9 +19,9 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { memberKeys } from '../../../protocol/features/documents/crypto/member-keys.ts'
 import { harmfulUpdate } from '../documents/hostile-updates.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 
 let edge: LocalEdge
 

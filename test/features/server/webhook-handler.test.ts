@@ -3,7 +3,7 @@
 import { createHmac } from 'node:crypto'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { createBackend } from '../../../client/features/server/index.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
 const CHANGE = { room: 'acme/board', network: 'default', isByServer: false, isDeleted: false }
 const BODY = JSON.stringify(CHANGE)

@@ -8,7 +8,7 @@ import { type Call, type Client, DEFAULT_TIMEOUT_MS, NEVER } from '../../sim/cli
 import type { Unmet } from '../../sim/clients/contract.ts'
 import type { Faults } from '../../sim/clients/faults.ts'
 import type { FeatureWorkload, SimulatedFeature } from '../../sim/clients/feature.ts'
-import type { Stage } from '../../sim/clients/realm.ts'
+import type { Stage } from '../../sim/clients/platform/realm.ts'
 import type { Random } from '../../sim/random.ts'
 
 /** The fraction of simulated runs that use a topic. */

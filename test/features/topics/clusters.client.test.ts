@@ -5,8 +5,8 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../../client/features/connections/index.ts'
 import type { FeatureStatus } from '../../../client/core/base/status-report.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { connect } from '../../support/node-client.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { connect } from '../../support/clients/node-client.ts'
 
 it('five subscribers agree on one cluster and its two hubs', {
   timeout: 180_000,

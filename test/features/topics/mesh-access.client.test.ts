@@ -13,11 +13,11 @@ import { encodeFrame, tryDecodeFrame } from '../../../protocol/features/connecti
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { GROUP_BYTES, type TopicFrame } from '../../../protocol/features/topics/frames.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { connect, type NodeOptions } from '../../support/node-client.ts'
-import { reportOf } from '../../support/report.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { deviceDirectory, secretOf } from '../../support/users.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { connect, type NodeOptions } from '../../support/clients/node-client.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { deviceDirectory, secretOf } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

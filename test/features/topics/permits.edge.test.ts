@@ -12,8 +12,8 @@ import { decodeFrames } from '../../../protocol/features/topics/frames.ts'
 import { directoryShard } from '../../../protocol/features/users/shards.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { createJoinFrame, newPeer, upgrade } from '../../support/edge/socket.ts'
-import { passFor } from '../../support/passes.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { passFor } from '../../support/clients/passes.ts'
+import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
 /** Opens a socket. Returns a live record of the kinds of its frames, and of why it was closed. */
 async function subscribe(peer: Uint8Array, token: string) {

@@ -15,7 +15,7 @@ import { messageHeader, NONCE_BYTES } from '../../../protocol/features/topics/me
 import { HIBERNATED_LOG_BYTES_MAX } from '../../../protocol/features/topics/relay/replay-log.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame, newPeer } from '../../support/edge/socket.ts'
-import { createSubprotocols, hash } from '../../support/passes.ts'
+import { createSubprotocols, hash } from '../../support/clients/passes.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }

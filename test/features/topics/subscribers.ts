@@ -2,8 +2,8 @@
 
 import { expect, vi } from 'vitest'
 import { openTopic, type TopicMessageInfo, type TopicOptions } from '../../../client/features/topics/index.ts'
-import { openClient } from '../../support/clients.ts'
-import type { NodeOptions } from '../../support/relay-client.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import type { NodeOptions } from '../../support/clients/relay-client.ts'
 
 export async function subscribe(
   edge: string,

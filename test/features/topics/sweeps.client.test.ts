@@ -3,7 +3,7 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { encodeFrames } from '../../../protocol/features/topics/frames.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { subscribe } from './subscribers.ts'
 
 it('sends a sweep with its ping when the topic has other subscribers', async () => {

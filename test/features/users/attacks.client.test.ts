@@ -15,11 +15,11 @@ import { deviceHeaders } from '../../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { closeCodeOf, newUser, openUser, secretOf, withOutage } from '../../support/users.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { closeCodeOf, newUser, openUser, secretOf, withOutage } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -11,12 +11,12 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { codeOf, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { passFor } from '../../support/passes.ts'
-import { reportOf } from '../../support/report.ts'
-import { CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
-import { deviceDirectory, newUser, openUser, withOutage } from '../../support/users.ts'
+import { codeOf, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { passFor } from '../../support/clients/passes.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
+import { deviceDirectory, newUser, openUser, withOutage } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -1,10 +1,10 @@
 // Tests passkey secrets with Chromium's virtual authenticator.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../support/browser.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 
-const APP = `import { connect } from './test/support/connect.ts'; import { identities } from './client/index.ts'
+const APP = `import { connect } from './test/support/clients/connect.ts'; import { identities } from './client/index.ts'
 import { passkeySecret } from '../../../client/features/users/passkey.ts'
 export const list = () => identities.list()
 export async function signIn(options) {

@@ -13,12 +13,12 @@ import { Users } from '../../../client/features/users/users.ts'
 import { DEVICE_KEY_HEADER } from '../../../protocol/core/access/device-key.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { passFor } from '../../support/passes.ts'
-import { reportOf } from '../../support/report.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { deviceDirectory, newUser, openUser } from '../../support/users.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { passFor } from '../../support/clients/passes.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { deviceDirectory, newUser, openUser } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -11,11 +11,11 @@ import {
   EPHEMERAL_PASS_REQUEST_BYTES,
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { waitOutMidnight } from '../../support/midnight.ts'
-import { CLOSED, withAccess } from '../../support/tokens.ts'
-import { deviceDirectory, newUser, openUser } from '../../support/users.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
+import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
+import { deviceDirectory, newUser, openUser } from '../../support/clients/users.ts'
 
 const VOUCHING = {
   FREE_PASSES_PER_HOUR: 0,

@@ -17,8 +17,8 @@ import {
 } from '../../../protocol/mail/limits.ts'
 import { DEFAULT_WINDOW } from '../../../protocol/mail/mailbox/limits.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
-import { openClient } from '../../support/clients.ts'
-import { reportOf } from '../../support/report.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import type { MailPeer } from '../support/clients.ts'
 import { newEnvelope, newOwner } from '../support/participants.ts'
 import {

@@ -10,7 +10,7 @@ import {
   splitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { rotatePrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
-import { codeOf } from '../../support/clients.ts'
+import { codeOf } from '../../support/clients/clients.ts'
 import { type MailOwner, newOwner } from '../support/participants.ts'
 import { type Answer, ENDLESS } from './hostile-edge.ts'
 import { edge, opens } from './hostile-setup.ts'

@@ -35,7 +35,7 @@ import {
   tryDecodePutRequest,
   trySplitPutBatch,
 } from '../../../protocol/mail/put-request.ts'
-import { passFor, subjectOfRequest } from '../../support/passes.ts'
+import { passFor, subjectOfRequest } from '../../support/clients/passes.ts'
 
 export interface HostileEnvelope {
   readonly id: Uint8Array

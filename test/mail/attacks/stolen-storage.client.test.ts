@@ -11,7 +11,7 @@ import { MailState } from '../../../client/mail/keys/state.ts'
 import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
 import { PLAINTEXT } from '../../../client/mail/storage.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { Thief } from '../crypto/thief.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
 

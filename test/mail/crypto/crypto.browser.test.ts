@@ -3,8 +3,8 @@
 import { afterAll, expect, it } from 'vitest'
 import type * as Differential from '../../core/crypto/differential.ts'
 import type * as Suites from '../../core/crypto/suites.ts'
-import { TestBrowser } from '../../support/browser.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { TestBrowser } from '../../support/pages/browser.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 import type * as Comparison from './comparison.ts'
 
 declare global {

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
-import { FakeResponse } from '../../sim/clients/http.ts'
+import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import { errorCode, SECOND, startTeam } from '../../sim/clients/team.ts'
 
 const numbers = (length: number) => Array.from({ length }, (_, at) => at)

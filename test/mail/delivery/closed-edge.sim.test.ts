@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
-import { FakeRequest, FakeResponse } from '../../sim/clients/http.ts'
+import { FakeRequest, FakeResponse } from '../../sim/clients/platform/http.ts'
 import {
   errorCode,
   HOUR,

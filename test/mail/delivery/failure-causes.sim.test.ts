@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ClientReport } from '../../../client/core/base/status-report.ts'
 import type { EdgeAccess } from '../../../client/core/index.ts'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
-import { FakeResponse } from '../../sim/clients/http.ts'
+import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import { errorCode, SECOND, startTeam } from '../../sim/clients/team.ts'
 
 it("says that a mailbox's response was not JSON", async () => {

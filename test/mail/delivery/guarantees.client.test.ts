@@ -6,9 +6,9 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { WriteBuffer } from '../../../client/core/internals.ts'
 import { PeerLink } from '../../../client/core/link/peer-link.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import { anIdentity, edge, opens } from '../attacks/hostile-setup.ts'
 import { hasMailbox, type MailPeer, openMailPeer } from '../support/clients.ts'
 

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
-import { codeOf } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { hasMailbox, type MailPeer, openMailPeer } from '../support/clients.ts'
 
 const DAY_MS = 24 * 3_600_000

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
 import { hasMailbox, openMailPeer } from '../support/clients.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-quota-'))

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import type { ClientReport } from '../../../client/core/base/status-report.ts'
 import { openCorrespondent } from '../../sim/clients/correspondent.ts'
-import { FakeResponse } from '../../sim/clients/http.ts'
+import { FakeResponse } from '../../sim/clients/platform/http.ts'
 import { DAY, HOUR, MINUTE, SECOND, startTeam, type Tab } from '../../sim/clients/team.ts'
 
 /** Starts with two users who have written to each other, and so know each other's access keys. */

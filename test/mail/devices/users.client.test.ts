@@ -12,12 +12,12 @@ import type {
 } from '../../../client/index.ts'
 import { openWithSealingKey } from '../../../client/mail/keys/next-login.ts'
 import { MailboxApi } from '../../../client/mail/mailboxes/mailbox-api.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
-import { CLOSED, TokenEndpoint, withAccess } from '../../support/tokens.ts'
-import { newUser, openUser, withOutage } from '../../support/users.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { CLOSED, TokenEndpoint, withAccess } from '../../support/clients/tokens.ts'
+import { newUser, openUser, withOutage } from '../../support/clients/users.ts'
 
 let edge: LocalEdge
 

@@ -13,7 +13,7 @@ import {
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import {
   KIB,
   type MailOwner,

@@ -12,7 +12,7 @@ import { MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.t
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { askWith, deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { type Answered, fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import {
   contactPut,
   idOf,

@@ -11,7 +11,7 @@ import {
 import { shedder } from '../../../workers/rate-limit/load-shedding.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { newOwner } from '../support/participants.ts'
 import { allows, asOwner } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'

@@ -9,8 +9,8 @@ import { MAILBOX_FREE_DRAWS } from '../../../protocol/mail/mailbox/limits.ts'
 import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import { deployedWith } from '../../rooms/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { passFor } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import {
   accessProof,
   contactPut,

@@ -10,7 +10,7 @@ import { flushMetrics } from '../../../workers/features/monitoring/isolate-repor
 import { service } from '../../features/monitoring/network.edge.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { startRowMeter } from '../../support/edge/row-meter.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { seeded } from '../../support/seeded-random.ts'
 import { contactPut, idOf, type MailOwner, newOwner } from '../support/participants.ts'
 import { allows, asOwner, put } from './http.edge.ts'

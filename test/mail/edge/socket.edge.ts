@@ -11,7 +11,7 @@ import {
   mailSubprotocols,
 } from '../../../protocol/mail/frames.ts'
 import { type CloseSeen, upgrade } from '../../support/edge/socket.ts'
-import { passFor, type TestPass } from '../../support/passes.ts'
+import { passFor, type TestPass } from '../../support/clients/passes.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { decodeMail } from '../wire/decode.ts'
 

@@ -2,8 +2,8 @@
 // disk are compared with the edge's responses. `npm test -- --all` performs a few kills
 // (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200` performs the given number.
 
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { seeded } from '../../support/seeded-random.ts'
 import type { Ledger } from '../traffic/ledger.ts'
 import { Traffic } from '../traffic/traffic.ts'

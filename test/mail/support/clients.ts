@@ -3,9 +3,9 @@
 
 import { expect } from 'vitest'
 import type { Channel, MailReceipt, ReadyWaypost, Via } from '../../../client/index.ts'
-import { openClient } from '../../support/clients.ts'
-import type { NodeOptions } from '../../support/relay-client.ts'
-import { reportOf } from '../../support/report.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import type { NodeOptions } from '../../support/clients/relay-client.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 export interface MailPeer {
   readonly id: string

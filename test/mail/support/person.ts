@@ -4,8 +4,8 @@
 //   node test/mail/support/person.ts <url> <directory> <name> <{ peer id: first number }>
 
 import { writeSync } from 'node:fs'
-import { connect } from '../../support/relay-client.ts'
-import { reportOf } from '../../support/report.ts'
+import { connect } from '../../support/clients/relay-client.ts'
+import { reportOf } from '../../support/clients/report.ts'
 
 export type PersonEvent =
   | { readonly kind: 'open'; readonly id: string }

@@ -6,7 +6,7 @@ import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail, mailSubprotocols } from '../../../protocol/mail/frames.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor } from '../../support/clients/passes.ts'
 import type { MailOwner } from '../support/participants.ts'
 import { incarnationOf, type Ledger, type Reading, type Tracked } from './ledger.ts'
 import { decodeFrames, sleep, type Transport, type Wire } from './transport.ts'

@@ -20,8 +20,8 @@ import {
   newOwner,
   publicationOf,
 } from '../../mail/support/participants.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { createSubprotocols, passFor } from '../../support/passes.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { createSubprotocols, passFor } from '../../support/clients/passes.ts'
 
 export type Attack = (url: string) => Promise<boolean>
 

@@ -9,8 +9,8 @@ import { untilTomorrowMs } from '../../../protocol/core/edge/budget/machine.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { contactPut, newOwner, publicationOf } from '../../mail/support/participants.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
-import { waitOutMidnight } from '../../support/midnight.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
 import { openMailbox, putEnvelope, request } from './budget-attacks.ts'
 
 const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }

@@ -15,10 +15,10 @@ import type { ReadyWaypost } from '../../../client/index.ts'
 import { body, saved, shows, text } from '../../features/documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { newOwner } from '../../mail/support/participants.ts'
-import { codeOf, openClient, openRoom } from '../../support/clients.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
-import { waitOutMidnight } from '../../support/midnight.ts'
-import { CLOSED, withAccess } from '../../support/tokens.ts'
+import { codeOf, openClient, openRoom } from '../../support/clients/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
+import { CLOSED, withAccess } from '../../support/clients/tokens.ts'
 import {
   ATTACKS,
   type Attack,

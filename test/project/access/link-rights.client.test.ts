@@ -8,9 +8,9 @@ import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
-import { newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
+import { newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 
 const RIGHT_OF_FEATURE = {
   dht: 'dht',

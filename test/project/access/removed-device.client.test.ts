@@ -10,11 +10,11 @@ import { openTopic } from '../../../client/features/topics/index.ts'
 import { getUsers } from '../../../client/features/users/index.ts'
 import { removeDevice, replaceIdentity } from '../../../client/users.ts'
 import { body, saved, shows } from '../../features/documents/helpers.ts'
-import { codeOf, newRoom } from '../../support/clients.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { waitOutMidnight } from '../../support/midnight.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
-import { newUser, openUser, secretOf } from '../../support/users.ts'
+import { codeOf, newRoom } from '../../support/clients/clients.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
+import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
+import { newUser, openUser, secretOf } from '../../support/clients/users.ts'
 
 let edge: TestEdge
 beforeAll(async () => {

@@ -23,8 +23,8 @@ import type { Route } from '../../../workers/core/feature.ts'
 import { helloOf } from '../../mail/edge/socket.edge.ts'
 import { ADMIN, ADMIN_TOKEN } from '../../support/edge/admin.ts'
 import { createJoinFrame, newPeer } from '../../support/edge/socket.ts'
-import { passFor, readPass } from '../../support/passes.ts'
-import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { passFor, readPass } from '../../support/clients/passes.ts'
+import { TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { isSocket, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
 
 const POLICY = {

@@ -11,9 +11,9 @@ import type { Access } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { Roster } from '../../../protocol/rooms/client/roster.ts'
 import { body, saved, shows } from '../../features/documents/helpers.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
 
 /**
  * Performs an action as `user`, and resolves to true if it had an effect. `other` is a second user

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { COMMANDS } from '../../../cli/commands.ts'
 import { exampleFiles } from '../../../cli/examples.ts'
-import { runCli } from '../../support/cli.ts'
+import { runCli } from '../../support/servers/cli.ts'
 
 // `wrangler` passes all its arguments on.
 const names = Object.keys(COMMANDS).filter((name) => name !== 'wrangler')

@@ -4,10 +4,10 @@
 import { expect, it } from 'vitest'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../../cli/test-edge.ts'
 import { sourceConfig } from '../../../scripts/source-edge.ts'
-import { openClient } from '../../support/clients.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { buildFromSource } from '../../support/local-edge.ts'
-import { waitOutMidnight } from '../../support/midnight.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { buildFromSource } from '../../support/servers/local-edge.ts'
+import { waitOutMidnight } from '../../support/time/midnight.ts'
 
 const FIXTURE = 'test/project/cli/cloud-fixture.edge.ts'
 const DAY_MS = 86_400_000

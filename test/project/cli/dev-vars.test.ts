@@ -19,7 +19,7 @@ import { refuseIfAuthIsOnlyLocal } from '../../../cli/open-edge.ts'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { findSettingProblems } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
-import { read } from '../repository/repository-files.ts'
+import { read } from '../../../scripts/repository/repository-files.ts'
 
 let folder = ''
 const path = () => join(folder, DEV_VARS)

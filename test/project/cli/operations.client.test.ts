@@ -9,9 +9,9 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { root } from '../../../scripts/paths.ts'
-import { ADMIN_TOKEN, CLI } from '../../support/cli.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { Webhook } from '../../support/webhook.ts'
+import { ADMIN_TOKEN, CLI } from '../../support/servers/cli.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { Webhook } from '../../support/servers/webhook.ts'
 
 const PEER = peerIdText(crypto.getRandomValues(new Uint8Array(32)))
 const NEEDS_MORE = '# Needs your Cloudflare account'

@@ -12,7 +12,7 @@ import {
   problemsInVars,
   selfHostingProblems,
 } from '../../../scripts/wrangler-vars.ts'
-import { read } from '../repository/repository-files.ts'
+import { read } from '../../../scripts/repository/repository-files.ts'
 
 describe('the vars of a configuration file', () => {
   it('accepts valid settings', () => {

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { inTurns } from '../../../bench/benchmark.ts'
 import { isMet, summarizeRatios } from '../../../bench/report.ts'
 import { CHART, PAGE, RESULTS, type Result, renderPage } from '../../../bench/results-page.ts'
-import { read, readJson } from '../repository/repository-files.ts'
+import { read, readJson } from '../../../scripts/repository/repository-files.ts'
 
 const result: Result = {
   name: 'mail/one',

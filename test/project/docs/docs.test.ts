@@ -14,7 +14,7 @@ import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
 import { withCore } from '../../../workers/routing/core-feature.ts'
 import * as features from '../../../workers/features.ts'
 import { readModel } from '../../proofs/models.ts'
-import { trackedFiles } from '../repository/repository-files.ts'
+import { trackedFiles } from '../../../scripts/repository/repository-files.ts'
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
 /**

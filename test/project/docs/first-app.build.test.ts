@@ -9,7 +9,7 @@ import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, inject, it, onTestFinished } from 'vitest'
 import { EXAMPLES, exampleFiles } from '../../../cli/examples.ts'
 import { findBrowser } from '../../../scripts/find-browser.mjs'
-import { logStreams } from '../../support/child-output.ts'
+import { logStreams } from '../../support/servers/child-output.ts'
 
 /** Installing takes half a minute of CPU time, which can mean several minutes on a busy machine. */
 const TIMEOUT_MS = 480_000

@@ -11,7 +11,7 @@ import { createInterface } from 'node:readline'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
 import { findBrowser } from '../../../scripts/find-browser.mjs'
 import { root } from '../../../scripts/paths.ts'
-import { packPackage } from '../../support/built-package.ts'
+import { packPackage } from '../../support/setup/built-package.ts'
 
 /** Vite bundles the package when the first page loads, which is slow on a busy machine. */
 const PAGE_TIMEOUT_MS = 120_000

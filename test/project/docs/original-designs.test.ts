@@ -1,7 +1,7 @@
 // Keeps the totals of docs/original-designs.md true to its rows.
 
 import { expect, it } from 'vitest'
-import { read } from '../repository/repository-files.ts'
+import { read } from '../../../scripts/repository/repository-files.ts'
 
 const page = read('docs/original-designs.md')
 const tables = page.slice(page.indexOf('## Joining and the mesh'))

@@ -5,9 +5,9 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type * as Api from '../../../client/index.ts'
 import type * as Mail from '../../../client/mail.ts'
-import { goesOffline, TestBrowser } from '../../support/browser.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { pageScript } from '../../support/page-script.ts'
+import { goesOffline, TestBrowser } from '../../support/pages/browser.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { pageScript } from '../../support/pages/page-script.ts'
 import { expectStatedOutput, SAMPLES } from '../../support/samples.ts'
 
 declare global {

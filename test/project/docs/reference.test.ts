@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { generatePages } from '../../../scripts/reference/pages.ts'
 import { ENTRY_POINTS, exportsOf, publicApi } from '../../../scripts/reference/public-api.ts'
-import { read } from '../repository/repository-files.ts'
+import { read } from '../../../scripts/repository/repository-files.ts'
 
 describe('the public API', () => {
   const api = [...publicApi()]

@@ -11,8 +11,8 @@ import { openDht } from '../../../client/dht/index.ts'
 import { openDocument, openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { connect } from '../../support/relay-client.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { connect } from '../../support/clients/relay-client.ts'
 
 let edge: TestEdge
 beforeAll(async () => {

@@ -13,10 +13,10 @@ import { openPrivateDocument } from '../../../client/features/documents/index.ts
 import { WaypostError } from '../../../client/index.ts'
 import { createToken } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { openClient } from '../../support/clients.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { CLOSED, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 
 const limit = { timeoutMs: 2_000 }
 

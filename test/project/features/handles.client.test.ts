@@ -11,8 +11,8 @@ import { openPrivateDocument } from '../../../client/features/documents/index.ts
 import type { Handle, ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
 import { openPrivateRoutes } from '../../../client/experimental/private/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

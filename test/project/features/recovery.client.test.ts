@@ -15,13 +15,13 @@ import { getOpenDocuments } from '../../../client/features/documents/open-docume
 import { createToken } from '../../../client/features/server/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { root } from '../../../scripts/paths.ts'
-import { logStreams } from '../../support/child-output.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { FlakyProxy } from '../../support/flaky-proxy.ts'
-import { HttpOnlyProxy } from '../../support/http-only-proxy.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { reportOf } from '../../support/report.ts'
-import { TOKEN_SECRET, TokenEndpoint } from '../../support/tokens.ts'
+import { logStreams } from '../../support/servers/child-output.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { FlakyProxy } from '../../support/network/flaky-proxy.ts'
+import { HttpOnlyProxy } from '../../support/network/http-only-proxy.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
+import { reportOf } from '../../support/clients/report.ts'
+import { TOKEN_SECRET, TokenEndpoint } from '../../support/clients/tokens.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-recovery-'))
 let edge: LocalEdge
@@ -131,8 +131,8 @@ it.each(['websocket', 'http'])(
     import { getFeatureHost } from './client/core/index.ts'
     import { openPrivateDocument } from './client/features/documents/index.ts'
     import { openTopic } from './client/features/topics/index.ts'
-    import { connect } from './test/support/relay-client.ts'
-    import { TokenEndpoint } from './test/support/tokens.ts'
+    import { connect } from './test/support/clients/relay-client.ts'
+    import { TokenEndpoint } from './test/support/clients/tokens.ts'
     const [url, directory, name] = process.argv.slice(1)
     const endpoint = new TokenEndpoint(200)
     const waypost = await connect(url, { token: endpoint.token, identity: 'bob', directory })

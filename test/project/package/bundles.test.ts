@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { bundled } from '../../support/bundles.ts'
+import { bundled } from '../../support/pages/bundles.ts'
 
 it('rebuilds a cached bundle after one of its source files has changed', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-bundle-'))

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { featureOf } from '../../../scripts/layout.ts'
-import { bundlePackageOnce, ChatPage } from '../../support/chat-page.ts'
+import { bundlePackageOnce, ChatPage } from '../../support/pages/chat-page.ts'
 
 /**
  * Every build has these as chunks: the failover that a list of edges loads, the reports, and the

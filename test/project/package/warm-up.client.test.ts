@@ -3,8 +3,8 @@
 // global scope.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { ADMIN_TOKEN } from '../../support/cloud-edge.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { ADMIN_TOKEN } from '../../support/servers/cloud-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 it('an edge rehearses a join only at startup, without calling the hook or changing the metrics, and logs a failure', async () => {
   let log = ''

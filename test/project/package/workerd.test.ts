@@ -5,9 +5,9 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import type { WorkerOptions } from '../../support/workerd.ts'
+import type { WorkerOptions } from '../../support/servers/workerd.ts'
 
-const LAUNCHER = new URL('../../support/workerd.ts', import.meta.url).href
+const LAUNCHER = new URL('../../support/servers/workerd.ts', import.meta.url).href
 
 it.each([
   ['the process exits during the start', {}, 0],

@@ -10,10 +10,10 @@ import { openPrivateDocument } from '../../../client/features/documents/index.ts
 import type { ReadyWaypost } from '../../../client/index.ts'
 import { identitiesIn } from '../../../client/node.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
-import { openClient } from '../../support/clients.ts'
-import { startCloudEdge } from '../../support/cloud-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
-import { secretOf, withOutage } from '../../support/users.ts'
+import { openClient } from '../../support/clients/clients.ts'
+import { startCloudEdge } from '../../support/servers/cloud-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/clients/tokens.ts'
+import { secretOf, withOutage } from '../../support/clients/users.ts'
 
 /**
  * Stored data expires, and the edge's clock can only move forward. So the scenario takes place on

@@ -7,8 +7,8 @@ import { expect, it, onTestFinished } from 'vitest'
 import { openPrivateDocument } from '../../../client/features/documents/index.ts'
 import { openTopic } from '../../../client/features/topics/index.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { codeOf, newRoom, openClient } from '../../support/clients.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients/clients.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 
 function withNextWireVersion(bundle: string): string {
   const [current, next] = [`WIRE_VERSION = ${WIRE_VERSION};`, `WIRE_VERSION = ${WIRE_VERSION + 1};`]

@@ -3,9 +3,9 @@
 // working.
 
 import { describe, expect, it } from 'vitest'
-import { read, trackedFiles } from './repository-files.ts'
+import { read, trackedFiles } from '../../../scripts/repository/repository-files.ts'
 import { RULES, type Violation } from './rules.ts'
-import { parse } from './source.ts'
+import { parse } from '../../../scripts/repository/source.ts'
 
 type Files = Readonly<Record<string, string>>
 
@@ -432,7 +432,7 @@ const PASSED: readonly Case[] = [
     what: 'a contract test importing entry points, and the helper that starts an edge',
     files: {
       'test/contract/a.test.ts': `import '../../client/mail.ts'; import '../support/local-edge.ts'`,
-      'test/support/local-edge.ts': `import '../../protocol/core/testing/controls.ts'`,
+      'test/support/servers/local-edge.ts': `import '../../protocol/core/testing/controls.ts'`,
       'client/mail.ts': `import './mail/index.ts'`,
     },
   },

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
+import { LocalEdge } from '../../support/servers/local-edge.ts'
 import { copyWithout, featuresOf } from './copy-without.ts'
 
 const LAYERS = ['cli', 'client', 'workers', 'durable-objects']
@@ -44,7 +44,7 @@ it('builds the package and carries a message with all features removed', async (
   }
 
   // The entry point of every test edge imports this file.
-  const overrides = 'test/support/limit-overrides.ts'
+  const overrides = 'test/support/servers/limit-overrides.ts'
   cpSync(join(root, overrides), join(copy, overrides))
 
   const edge = await LocalEdge.start({ repository: copy })

@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { dist, root } from '../../../scripts/paths.ts'
-import { read } from './repository-files.ts'
+import { read } from '../../../scripts/repository/repository-files.ts'
 
 it('the list of long runs includes all those that the nightly workflow starts', () => {
   const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {

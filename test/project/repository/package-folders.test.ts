@@ -9,7 +9,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { testedVersion } from '../../../cli/tools.ts'
 import { PACKAGE_FOLDERS } from '../../../scripts/package-folders.ts'
 import { root } from '../../../scripts/paths.ts'
-import { exists, read, readJson } from './repository-files.ts'
+import { exists, read, readJson } from '../../../scripts/repository/repository-files.ts'
 
 describe.each(PACKAGE_FOLDERS)('$folder', ({ folder, tests, tsconfigs }) => {
   it('is listed with files that exist', () => {

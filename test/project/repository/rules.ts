@@ -6,7 +6,7 @@ import { type Node, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
 import { featureOf, LAYERS, locate } from '../../../scripts/layout.ts'
 import { BASES } from './feature-bases.ts'
-import { readJson } from './repository-files.ts'
+import { readJson } from '../../../scripts/repository/repository-files.ts'
 import {
   commentsOf,
   functionsOf,
@@ -16,7 +16,7 @@ import {
   lineOf,
   type Source,
   walk,
-} from './source.ts'
+} from '../../../scripts/repository/source.ts'
 
 /** A broken rule, as `path:line: problem`. */
 export type Violation = string
@@ -415,16 +415,16 @@ const ENTRY_POINTS = [
 /** These helpers have to know the product's insides, so the rule does not follow their imports. */
 const CONTRACT_HARNESS = [
   // They build an edge from the sources, or a client with every feature.
-  'test/support/local-edge.ts',
-  'test/support/cloud-edge.ts',
-  'test/support/connect.ts',
+  'test/support/servers/local-edge.ts',
+  'test/support/servers/cloud-edge.ts',
+  'test/support/clients/connect.ts',
   // They bundle the product, and imitate its platform.
   'test/sim/clients/team.ts',
   'test/sim/clients/link-scene.ts',
   'test/sim/clients/schedules.ts',
-  'test/sim/clients/http.ts',
-  'test/sim/clients/network.ts',
-  'test/sim/clients/workerd.ts',
+  'test/sim/clients/platform/http.ts',
+  'test/sim/clients/platform/network.ts',
+  'test/sim/clients/platform/workerd.ts',
 ]
 
 /** The files whose exports a simulated team offers as `team.sdk`. */

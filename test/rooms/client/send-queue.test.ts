@@ -12,7 +12,7 @@ import { FRAME, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { RoomHost } from '../../sim/room-host.ts'
 import { cases } from '../../support/cases.ts'
-import { lowestCost } from '../../support/cpu-time.ts'
+import { lowestCost } from '../../support/time/cpu-time.ts'
 import { expectReleased } from '../../support/released.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { SEND_QUEUE } from '../../core/resources.ts'

@@ -8,7 +8,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SAVED_TAIL_BYTES_MAX } from '../../../protocol/rooms/server/limits.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
 import { allSettled, newPeer, RoomSocket, returningFrom } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
 import { Conversation, type FrameStep, PEOPLE, type Step } from './conversation.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 

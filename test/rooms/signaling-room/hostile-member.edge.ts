@@ -7,7 +7,7 @@ import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import type { Random } from '../../sim/random.ts'
 import { mutatedFrame } from '../../support/edge/mutated-frame.ts'
 import { upgrade } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 
 const TYPES = Object.values(FRAME)
 const mutated = (random: Random, frame: Uint8Array) => mutatedFrame(random, frame, { types: TYPES })

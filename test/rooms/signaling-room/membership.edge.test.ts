@@ -11,8 +11,8 @@ import {
   RoomSocket,
   refusedFor,
 } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { askWith, deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {

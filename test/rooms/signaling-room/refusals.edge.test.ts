@@ -24,8 +24,8 @@ import {
   refusedFor,
   upgrade,
 } from '../../support/edge/socket.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { freezeClock } from '../../support/time/frozen-clock.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { deployedWith } from './rooms.edge.ts'
 
 const hello = await createSubprotocols(createJoinFrame())

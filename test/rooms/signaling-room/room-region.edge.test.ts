@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { ORIGIN } from '../../support/edge/request.ts'
 import { createJoinFrame } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { askWith, roomObject } from './rooms.edge.ts'
 
 it.each([

@@ -15,7 +15,7 @@ import {
   RoomSocket,
   upgrade,
 } from '../../support/edge/socket.ts'
-import { createSubprotocols } from '../../support/passes.ts'
+import { createSubprotocols } from '../../support/clients/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 
 const CROWD = Number((env as unknown as { CROWD: string }).CROWD)

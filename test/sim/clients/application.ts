@@ -9,7 +9,7 @@ import type {
   RoomPeer,
   WaypostError,
 } from '../../../client/index.ts'
-import type { Page } from './network.ts'
+import type { Page } from './platform/network.ts'
 
 /** docs/guarantees.md (4) */
 export const DEFAULT_TIMEOUT_MS = 30_000

@@ -16,8 +16,8 @@ import {
   type Presence,
 } from './application.ts'
 import type { Faults } from './faults.ts'
-import type { Page } from './network.ts'
-import type { Stage } from './realm.ts'
+import type { Page } from './platform/network.ts'
+import type { Stage } from './platform/realm.ts'
 
 /** docs/guarantees.md (5): the grace period, and the time within which a member must be listed. */
 const RECONNECT_GRACE_MS = 30_000

@@ -1,7 +1,7 @@
 // A simulated user who sends mail, and records the messages and receipts that arrive.
 
 import type { MailOptions, MailReceipt, To } from '../../../client/index.ts'
-import { reportOf } from '../../support/report.ts'
+import { reportOf } from '../../support/clients/report.ts'
 import { type Device, SECOND, type TabOptions } from './team.ts'
 
 /** Opens a tab, and gives it the time to open its mailbox and to read what waits there. */

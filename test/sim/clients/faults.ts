@@ -2,10 +2,10 @@
 // a failure only if a fault explains it.
 
 import type { Random } from '../random.ts'
-import type { Page } from './network.ts'
-import type { Stage } from './realm.ts'
-import { directPathDisturbed } from './webrtc.ts'
-import type { Edge } from './workerd.ts'
+import type { Page } from './platform/network.ts'
+import type { Stage } from './platform/realm.ts'
+import { directPathDisturbed } from './platform/webrtc.ts'
+import type { Edge } from './platform/workerd.ts'
 
 /** Time needed to open a new socket and complete a few round trips on it. */
 const RECONNECT_MS = 2_000

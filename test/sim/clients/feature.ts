@@ -6,7 +6,7 @@ import type { Random } from '../random.ts'
 import type { Client } from './application.ts'
 import type { Unmet } from './contract.ts'
 import type { Faults } from './faults.ts'
-import type { Stage } from './realm.ts'
+import type { Stage } from './platform/realm.ts'
 
 export interface SimulatedFeature {
   /**

@@ -1,17 +1,17 @@
 // A few whole clients with direct connections, which a test leads step by step in virtual time.
 
 import type { ReadyRoom, ReadyWaypost } from '../../../client/index.ts'
-import type { ConnectOptions } from '../../support/connect.ts'
+import type { ConnectOptions } from '../../support/clients/connect.ts'
 import { World } from '../simulator.ts'
-import { compileProduct } from './bundle.ts'
+import { compileProduct } from './platform/bundle.ts'
 import { Faults } from './faults.ts'
-import { Page } from './network.ts'
-import { PLATFORM } from './platform.ts'
-import type { Stage } from './realm.ts'
+import { Page } from './platform/network.ts'
+import { PLATFORM } from './platform/platform.ts'
+import type { Stage } from './platform/realm.ts'
 import type { Product } from './schedule.ts'
 import { CORE_ENTRIES } from './schedules.ts'
-import { directPathDisturbed, resetPeerConnections } from './webrtc.ts'
-import { Edge } from './workerd.ts'
+import { directPathDisturbed, resetPeerConnections } from './platform/webrtc.ts'
+import { Edge } from './platform/workerd.ts'
 
 const LATENCY_MS = 10
 

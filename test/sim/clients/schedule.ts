@@ -15,7 +15,7 @@ import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { CLOSED_CLIENT, IDLE_CLIENT } from '../../core/resources.ts'
-import type { connect } from '../../support/connect.ts'
+import type { connect } from '../../support/clients/connect.ts'
 import { type Resources, stillHeld } from '../../support/released.ts'
 import type { Random } from '../random.ts'
 import { flushPromises, World } from '../simulator.ts'
@@ -23,10 +23,10 @@ import { CHANNELS, Client, Membership, type MessagePlan, NEVER } from './applica
 import { Contract, type Unmet } from './contract.ts'
 import { FAULTS, Faults } from './faults.ts'
 import type { FeatureWorkload, SimulatedFeature } from './feature.ts'
-import { Page } from './network.ts'
-import type { Stage } from './realm.ts'
-import { directPathDisturbed, openPeerConnections, resetPeerConnections } from './webrtc.ts'
-import { Edge, type EdgeCode } from './workerd.ts'
+import { Page } from './platform/network.ts'
+import type { Stage } from './platform/realm.ts'
+import { directPathDisturbed, openPeerConnections, resetPeerConnections } from './platform/webrtc.ts'
+import { Edge, type EdgeCode } from './platform/workerd.ts'
 
 export interface Product extends EdgeCode {
   readonly connect: typeof connect

@@ -7,9 +7,9 @@ import { pathToFileURL } from 'node:url'
 import { root } from '../../../scripts/paths.ts'
 import { findFeatureFiles } from '../../support/feature-files.ts'
 import type { LongRun } from '../../support/long-run.ts'
-import { compileProduct } from './bundle.ts'
+import { compileProduct } from './platform/bundle.ts'
 import type { SimulatedFeature } from './feature.ts'
-import { PLATFORM } from './platform.ts'
+import { PLATFORM } from './platform/platform.ts'
 import { type Outcome, type Product, Schedule } from './schedule.ts'
 
 const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)

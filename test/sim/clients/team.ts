@@ -11,16 +11,16 @@
 import type * as Tokens from '../../../client/create-token.ts'
 import type { ReadyWaypost, WaypostError } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import type { ConnectOptions } from '../../support/connect.ts'
+import type { ConnectOptions } from '../../support/clients/connect.ts'
 import { findFeatureFiles } from '../../support/feature-files.ts'
-import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/tokens.ts'
+import { BACKEND_SECRET, TOKEN_SECRET } from '../../support/clients/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
-import { BrowserPage, browserGlobals, Profile } from './browser.ts'
-import { compileProduct } from './bundle.ts'
+import { BrowserPage, browserGlobals, Profile } from './platform/browser.ts'
+import { compileProduct } from './platform/bundle.ts'
 import type * as TeamClient from './entries/team-client.ts'
-import { toyCrypto } from './platform.ts'
-import type { ModuleVariables, Stage } from './realm.ts'
-import { Edge, type EdgeCode } from './workerd.ts'
+import { toyCrypto } from './platform/platform.ts'
+import type { ModuleVariables, Stage } from './platform/realm.ts'
+import { Edge, type EdgeCode } from './platform/workerd.ts'
 
 export const SECOND = 1_000
 export const MINUTE = 60 * SECOND

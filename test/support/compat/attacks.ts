@@ -2,9 +2,9 @@
 
 import { setTimeout } from 'node:timers/promises'
 import { residentKilobytes } from '../../../bench/process-cost.ts'
-import type { LocalEdge } from '../local-edge.ts'
+import type { LocalEdge } from '../servers/local-edge.ts'
 import type { LongRunResult } from '../long-run.ts'
-import type { RawSocket } from '../raw-socket.ts'
+import type { RawSocket } from '../network/raw-socket.ts'
 import { seeded } from '../seeded-random.ts'
 import { type CompatWire, openClient } from './wire.ts'
 

@@ -1,6 +1,6 @@
 // The long-running tests that are shared by all compatibility servers.
 
-import { LocalEdge } from '../local-edge.ts'
+import { LocalEdge } from '../servers/local-edge.ts'
 import type { LongRunResult, LongRuns } from '../long-run.ts'
 import { hostileFrames, slowReaders } from './attacks.ts'
 import { type CompatApp, pagesRun } from './pages.ts'

@@ -4,7 +4,7 @@
 import { reset } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterAll, vi } from 'vitest'
-import { allowLimitOverrides } from '../limit-overrides.ts'
+import { allowLimitOverrides } from '../servers/limit-overrides.ts'
 
 allowLimitOverrides()
 

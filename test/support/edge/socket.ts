@@ -23,7 +23,7 @@ import {
 } from '../../../protocol/core/wire/frames.ts'
 import { toHex } from '../../core/wire/notation.ts'
 import { describeMember, RosterView } from '../../sim/roster-view.ts'
-import { createSubprotocols, hash } from '../passes.ts'
+import { createSubprotocols, hash } from '../clients/passes.ts'
 
 export interface CloseSeen {
   readonly code: number

@@ -1,6 +1,6 @@
 // The whole edge, with the overrides of limit-overrides.ts, for tools that need an entry file.
 
-import { allowLimitOverrides } from '../limit-overrides.ts'
+import { allowLimitOverrides } from '../servers/limit-overrides.ts'
 
 allowLimitOverrides()
 

@@ -9,7 +9,7 @@
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { freePort } from '../local-edge.ts'
+import { freePort } from '../servers/local-edge.ts'
 import { type BrowserName, homeIn, Program, requireProgram, temporaryFolder } from './programs.ts'
 import { type Engine, Tab } from './tab.ts'
 

@@ -7,10 +7,10 @@ import { type AddressInfo, connect as connectTo } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../../protocol/core/edge/trace.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { connect } from '../../../support/connect.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { NodeMember, newJoin, roomUrl } from '../../../support/node-member.ts'
-import { createSubprotocols, passFor } from '../../../support/passes.ts'
+import { connect } from '../../../support/clients/connect.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { NodeMember, newJoin, roomUrl } from '../../../support/clients/node-member.ts'
+import { createSubprotocols, passFor } from '../../../support/clients/passes.ts'
 
 interface Span {
   readonly traceId: string

@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { WaypostError } from '../../../../client/index.ts'
-import { connect } from '../../../support/connect.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { connect } from '../../../support/clients/connect.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'
 let edge: LocalEdge

@@ -38,7 +38,7 @@ import {
   refusedFor,
   upgrade,
 } from '../../../support/edge/socket.ts'
-import { createSubprotocols, passFor } from '../../../support/passes.ts'
+import { createSubprotocols, passFor } from '../../../support/clients/passes.ts'
 import { banPeer, findListing, unbanPeer } from './listings.edge.ts'
 
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }

@@ -5,8 +5,8 @@ import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../../cli/test-edge.ts'
 import type { ReadyRoom } from '../../../../client/index.ts'
 import { LONG_COPY_AGE_MS, SHORT_COPY_AGE_MS } from '../../../../protocol/features/admin/blacklist/limits.ts'
-import { openClient } from '../../../support/clients.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../../support/cloud-edge.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 
 const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
 const start = () => startCloudEdge({ cloud: { requestsPerIsolate: 1, latencyMs: 50 } })

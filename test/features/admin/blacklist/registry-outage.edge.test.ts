@@ -16,7 +16,7 @@ import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
 import { administered } from '../../../support/edge/admin.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../../support/edge/socket.ts'
-import { bidForPass } from '../../../support/passes.ts'
+import { bidForPass } from '../../../support/clients/passes.ts'
 import { banPeer } from './listings.edge.ts'
 
 const ORIGIN = 'https://edge.example'

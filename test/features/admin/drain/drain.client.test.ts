@@ -3,8 +3,8 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { drain } from '../../../../cli/drain.ts'
 import { Crowd } from '../../../core/failover/crowd.ts'
-import { newRoom, openClient } from '../../../support/clients.ts'
-import { freePort } from '../../../support/local-edge.ts'
+import { newRoom, openClient } from '../../../support/clients/clients.ts'
+import { freePort } from '../../../support/servers/local-edge.ts'
 
 const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'
 

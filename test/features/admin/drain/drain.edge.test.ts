@@ -5,7 +5,7 @@ import { DRAIN_NOTICE_MS } from '../../../../protocol/features/admin/drain/servi
 import { ADMIN, administered } from '../../../support/edge/admin.ts'
 import { fetchEdge } from '../../../support/edge/request.ts'
 import { RoomSocket } from '../../../support/edge/socket.ts'
-import { freezeClock } from '../../../support/frozen-clock.ts'
+import { freezeClock } from '../../../support/time/frozen-clock.ts'
 
 const drain = (method: string, headers = {}) =>
   administered(() => fetchEdge('/v1/drain', { method, headers }))

@@ -2,8 +2,8 @@
 // `npm run test:long -- protection` measures a whole flood.
 
 import { expect, it } from 'vitest'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { Webhook } from '../../../support/webhook.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { Webhook } from '../../../support/servers/webhook.ts'
 
 it('the alert about an attack reaches the webhook, even if the edge is killed before the webhook accepts it', async () => {
   const webhook = await Webhook.start()

@@ -28,7 +28,7 @@ import {
   refusedFor,
   upgrade,
 } from '../../../support/edge/socket.ts'
-import { passFor } from '../../../support/passes.ts'
+import { passFor } from '../../../support/clients/passes.ts'
 
 const ORIGIN = 'https://edge.example'
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))

@@ -9,9 +9,9 @@ import { openPrivateDocument } from '../../../../client/features/documents/index
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { body, saved, shows } from '../../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../../mail/support/clients.ts'
-import { ADMIN_TOKEN, runCli } from '../../../support/cli.ts'
-import { openClient } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { ADMIN_TOKEN, runCli } from '../../../support/servers/cli.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'waypost-backup-'))
 const file = join(folder, 'backup.gz')

@@ -1,8 +1,8 @@
 // Runs a full-size `npx waypost drill` against a real edge.
 
 import { expect, it } from 'vitest'
-import { ADMIN_TOKEN, runCli } from '../../../support/cli.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { ADMIN_TOKEN, runCli } from '../../../support/servers/cli.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 it('the restore drill recovers an identical copy of 10,000 messages and records', {
   timeout: 600_000,

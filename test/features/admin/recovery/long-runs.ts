@@ -1,7 +1,7 @@
 // The long run for recovery, which runs the restore drill and reports how long it took.
 
-import { ADMIN_TOKEN, runCli } from '../../../support/cli.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { ADMIN_TOKEN, runCli } from '../../../support/servers/cli.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import type { LongRuns } from '../../../support/long-run.ts'
 
 const GOAL_S = 60

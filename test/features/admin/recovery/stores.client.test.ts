@@ -19,11 +19,11 @@ import {
 } from '../../../../protocol/features/admin/recovery/catalog.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../../mail/support/clients.ts'
-import { ADMIN_TOKEN } from '../../../support/cli.ts'
-import { openClient } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { CLOSED } from '../../../support/tokens.ts'
-import { newUser, openUser } from '../../../support/users.ts'
+import { ADMIN_TOKEN } from '../../../support/servers/cli.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { CLOSED } from '../../../support/clients/tokens.ts'
+import { newUser, openUser } from '../../../support/clients/users.ts'
 
 const ONLY_WHEN_CLOSED: readonly string[] = ['users', 'BACKENDS']
 

@@ -16,8 +16,8 @@ import { deployedWith } from '../../../rooms/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../../support/edge/json-client.ts'
 import { fetchEdge } from '../../../support/edge/request.ts'
-import { freezeClock } from '../../../support/frozen-clock.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
+import { freezeClock } from '../../../support/time/frozen-clock.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
 const { COMPAT_OBJECTS } = env as unknown as {

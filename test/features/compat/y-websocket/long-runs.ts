@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebsocketProvider } from 'y-websocket'
 import { Doc } from 'yjs'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import type { LongRun, LongRuns } from '../../../support/long-run.ts'
 import { seeded } from '../../../support/seeded-random.ts'
 

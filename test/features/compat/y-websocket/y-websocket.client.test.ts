@@ -5,8 +5,8 @@ import { WebsocketProvider } from 'y-websocket'
 import { Doc, encodeStateAsUpdate } from 'yjs'
 import { createToken } from '../../../../client/features/server/index.ts'
 import { awarenessFrame, syncFrame } from '../../../../protocol/features/compat/y-websocket/frames.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET } from '../../../support/tokens.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { CLOSED, TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

@@ -6,8 +6,8 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type ConnectionSettings, configure } from '../../../../client/features/connections/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { Bandwidth } from '../../../../protocol/features/connections/bandwidth/machine.ts'
-import { codeOf, openRoom } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { codeOf, openRoom } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

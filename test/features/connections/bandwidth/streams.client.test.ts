@@ -4,9 +4,9 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../../../client/features/connections/index.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
-import { codeOf, openClient, openRoom } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import type { Report } from '../../../support/report.ts'
+import { codeOf, openClient, openRoom } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import type { Report } from '../../../support/clients/report.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {

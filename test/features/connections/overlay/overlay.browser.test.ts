@@ -1,8 +1,8 @@
 // Overlays between real browsers, both with the edge running and after it has been killed.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../../support/browser.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { OverlayPage } from './overlay-page.ts'
 
 let edge: LocalEdge

@@ -14,9 +14,9 @@ import type { ReadyWaypost } from '../../../../client/index.ts'
 import type { Access } from '../../../../client/features/server/index.ts'
 import { CHUNK_BYTES } from '../../../../protocol/features/attachments/limits.ts'
 import { digestOf } from '../../attachments/helpers.ts'
-import { codeOf, openClient } from '../../../support/clients.ts'
-import { startCloudEdge } from '../../../support/cloud-edge.ts'
-import { TOKEN_SECRET, withAccess } from '../../../support/tokens.ts'
+import { codeOf, openClient } from '../../../support/clients/clients.ts'
+import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
 import { accessOf } from '../helpers.ts'
 
 const photo = new File([randomBytes(1.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })

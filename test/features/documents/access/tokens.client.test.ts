@@ -9,10 +9,10 @@ import { getOpenDocuments } from '../../../../client/features/documents/open-doc
 import { type Access, createToken } from '../../../../client/features/server/index.ts'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { CATALOGUE_SALT, documentId } from '../../../../protocol/features/documents/crypto/document-id.ts'
-import { closeDiscarding } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { connect, type NodeOptions } from '../../../support/node-client.ts'
-import { TOKEN_SECRET, withAccess } from '../../../support/tokens.ts'
+import { closeDiscarding } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { connect, type NodeOptions } from '../../../support/clients/node-client.ts'
+import { TOKEN_SECRET, withAccess } from '../../../support/clients/tokens.ts'
 import { body, rawSocket, saved, shows, text } from '../helpers.ts'
 
 let edge: LocalEdge

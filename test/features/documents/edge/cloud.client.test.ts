@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
-import { openClient } from '../../../support/clients.ts'
-import { startCloudEdge } from '../../../support/cloud-edge.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 import { body, saved, shows } from '../helpers.ts'
 
 it('opening a stored document takes only one object call, even if the isolate and the object are cold', async () => {

@@ -11,8 +11,8 @@ import { DocumentAcl } from '../../../../protocol/features/documents/acl.ts'
 import { EntrySignatures } from '../../../../protocol/features/documents/crypto/signatures.ts'
 import { encodeLogEntry } from '../../../../protocol/features/documents/entry.ts'
 import { documentFrame, RESULTS } from '../../../../protocol/features/documents/frames.ts'
-import { openClient } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { accessOf, body, rawSocket, saved, shows, synced } from '../helpers.ts'
 
 let edge: LocalEdge

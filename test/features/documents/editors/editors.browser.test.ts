@@ -2,10 +2,10 @@
 // to the edge.
 import type { Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../../../support/browser.ts'
-import { FlakyProxy } from '../../../support/flaky-proxy.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { pageScript } from '../../../support/page-script.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { FlakyProxy } from '../../../support/network/flaky-proxy.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { pageScript } from '../../../support/pages/page-script.ts'
 import type { open } from './page.ts'
 
 type Screen = ReturnType<Awaited<ReturnType<typeof open>>>

@@ -8,7 +8,7 @@ import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { yCollab } from 'y-codemirror.next'
 import { getAwareness, openDocument } from '../../../../client/features/documents/index.ts'
-import { connect } from '../../../support/connect.ts'
+import { connect } from '../../../support/clients/connect.ts'
 
 /** Returns a function that reports what the two editors show. */
 export async function open(edge: string, name: string) {

@@ -12,7 +12,7 @@ import type { GroupRole } from '../../../../protocol/features/documents/entry.ts
 import { parseDocumentFrame, parsePage } from '../../../../protocol/features/documents/frames.ts'
 import { GROUP_ROLES, type RoomKey } from '../../../../protocol/features/documents/room-key.ts'
 import { DocumentCopy } from '../../../sim/clients/document-copy.ts'
-import { FakeResponse } from '../../../sim/clients/http.ts'
+import { FakeResponse } from '../../../sim/clients/platform/http.ts'
 import { HOUR, MINUTE, SECOND } from '../../../sim/clients/team.ts'
 import { HostileClient } from '../hostile-client.ts'
 import { updateOf } from '../hostile-updates.ts'

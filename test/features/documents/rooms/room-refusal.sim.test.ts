@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { SharedDocument } from '../../../../client/features/documents/index.ts'
-import { FakeResponse } from '../../../sim/clients/http.ts'
+import { FakeResponse } from '../../../sim/clients/platform/http.ts'
 import { HOUR, MINUTE, startTeam, type Tab } from '../../../sim/clients/team.ts'
 
 const PASSWORD = { password: 'secret' }

@@ -2,11 +2,11 @@
 // requires no tokens.
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../../support/browser.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { pageScript } from '../../../support/page-script.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { pageScript } from '../../../support/pages/page-script.ts'
 
-const APP = `import { connect } from './test/support/connect.ts'
+const APP = `import { connect } from './test/support/clients/connect.ts'
 import { openPrivateDocument } from '../../../../client/features/documents/index.ts'
 export async function open(edge, name) {
   globalThis.waypost = await connect(edge, { identity: 'me' })

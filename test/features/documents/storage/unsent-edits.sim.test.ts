@@ -12,7 +12,7 @@ import {
   type Tab,
   type Team,
 } from '../../../sim/clients/team.ts'
-import { reportOf } from '../../../support/report.ts'
+import { reportOf } from '../../../support/clients/report.ts'
 
 const PASSWORD = '3b241101-e2bb-4255-8caf-4136c566a962'
 

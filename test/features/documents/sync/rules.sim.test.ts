@@ -10,7 +10,7 @@ import { KEY_ENVELOPE_BYTES, type LogEntry } from '../../../../protocol/features
 import { documentFrame, parseDocumentFrame, parsePage } from '../../../../protocol/features/documents/frames.ts'
 import { REMOVAL_PAUSE_MS, UNDELETE_PERIOD_MS } from '../../../../protocol/features/documents/limits.ts'
 import { openCopy } from '../../../sim/clients/document-copy.ts'
-import { currentRealm } from '../../../sim/clients/realm.ts'
+import { currentRealm } from '../../../sim/clients/platform/realm.ts'
 import { DAY, MINUTE, SECOND, type Team } from '../../../sim/clients/team.ts'
 import { appendFrame, HostileClient } from '../hostile-client.ts'
 import { EMPTY_UPDATE, harmfulUpdate, updateOf } from '../hostile-updates.ts'

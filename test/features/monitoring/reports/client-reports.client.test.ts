@@ -4,9 +4,9 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../../client/core/client.ts'
 import { startReports } from '../../../../client/features/monitoring/index.ts'
-import { codeOf, openClient, openRoom } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { reportOf } from '../../../support/report.ts'
+import { codeOf, openClient, openRoom } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { reportOf } from '../../../support/clients/report.ts'
 
 const EVERY_MS = 1_000
 

@@ -5,8 +5,8 @@ import { describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../../../cli/test-edge.ts'
 import type { ReadyRoom, ReadyWaypost } from '../../../../client/index.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { openClient } from '../../../support/clients.ts'
-import { ADMIN_TOKEN, startCloudEdge } from '../../../support/cloud-edge.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../../support/servers/cloud-edge.ts'
 
 const AS_ADMIN = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
 const HOUR_MS = 3_600_000

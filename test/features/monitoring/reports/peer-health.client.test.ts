@@ -20,9 +20,9 @@ import { openTopic } from '../../../../client/features/topics/index.ts'
 import { reportLinks } from '../../../../client/features/topics/telemetry.ts'
 import type { NetworkHealth, QueueStats } from '../../../../protocol/features/monitoring/health.ts'
 import type { findPeer, Topology } from '../../../../protocol/features/monitoring/topology.ts'
-import { codeOf, openClient } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { connect } from '../../../support/node-client.ts'
+import { codeOf, openClient } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { connect } from '../../../support/clients/node-client.ts'
 
 interface Span {
   readonly traceId: string

@@ -5,11 +5,11 @@ import { listDocuments, openPrivateDocument } from '../../../../client/features/
 import type { ReadyWaypost } from '../../../../client/index.ts'
 import { createBackend, createToken } from '../../../../client/features/server/index.ts'
 import { listDevices, replaceIdentity } from '../../../../client/users.ts'
-import { codeOf, openClient } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { reportOf } from '../../../support/report.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
-import { closeErrorOf, deviceDirectory, newUser, openUser, secretOf } from '../../../support/users.ts'
+import { codeOf, openClient } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { reportOf } from '../../../support/clients/report.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { closeErrorOf, deviceDirectory, newUser, openUser, secretOf } from '../../../support/clients/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

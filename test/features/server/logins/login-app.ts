@@ -5,11 +5,11 @@ import type { ReadyWaypost, Waypost } from '../../../../client/index.ts'
 import { type Backend, createBackend, type LoginAccess } from '../../../../client/features/server/index.ts'
 import type { LoginGrant, LoginRequest } from '../../../../protocol/core/access/login.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
-import { openClient } from '../../../support/clients.ts'
-import { createTestClient } from '../../../support/connect.ts'
-import type { NodeOptions } from '../../../support/relay-client.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
-import { deviceDirectory } from '../../../support/users.ts'
+import { openClient } from '../../../support/clients/clients.ts'
+import { createTestClient } from '../../../support/clients/connect.ts'
+import type { NodeOptions } from '../../../support/clients/relay-client.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { deviceDirectory } from '../../../support/clients/users.ts'
 
 export const SECRETS = {
   TOKEN_SECRET,

@@ -2,10 +2,10 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { createBackend } from '../../../../client/features/server/index.ts'
-import { newRoom } from '../../../support/clients.ts'
-import { freePort, LocalEdge } from '../../../support/local-edge.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
-import { newUser } from '../../../support/users.ts'
+import { newRoom } from '../../../support/clients/clients.ts'
+import { freePort, LocalEdge } from '../../../support/servers/local-edge.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { newUser } from '../../../support/clients/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

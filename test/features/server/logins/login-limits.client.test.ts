@@ -11,9 +11,9 @@ import { requestDirectory } from '../../../../client/features/users/requests.ts'
 import { replaceIdentity } from '../../../../client/users.ts'
 import { deviceHeaders } from '../../../../protocol/core/access/device-key.ts'
 import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
-import { codeOf } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
+import { codeOf } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
 import { Browser } from './login-app.ts'
 
 const vars = {

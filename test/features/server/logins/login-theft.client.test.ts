@@ -16,11 +16,11 @@ import {
   signOutEverywhere,
 } from '../../../../client/users.ts'
 import { HOUR_MS } from '../../../../protocol/core/base/units.ts'
-import { codeOf, openClient } from '../../../support/clients.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { reportOf } from '../../../support/report.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
-import { closeErrorOf, newUser } from '../../../support/users.ts'
+import { codeOf, openClient } from '../../../support/clients/clients.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { reportOf } from '../../../support/clients/report.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

@@ -3,11 +3,11 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../../support/browser.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { reactPageScript } from '../../../support/page-script.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
-import { newUser } from '../../../support/users.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { reactPageScript } from '../../../support/pages/page-script.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { newUser } from '../../../support/clients/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge

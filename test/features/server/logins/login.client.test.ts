@@ -13,13 +13,13 @@ import {
   replaceIdentity,
   signOutEverywhere,
 } from '../../../../client/users.ts'
-import { codeOf } from '../../../support/clients.ts'
-import { connect } from '../../../support/connect.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
-import { connect as connectNode } from '../../../support/node-client.ts'
-import { reportOf } from '../../../support/report.ts'
-import { TOKEN_SECRET } from '../../../support/tokens.ts'
-import { closeErrorOf, newUser } from '../../../support/users.ts'
+import { codeOf } from '../../../support/clients/clients.ts'
+import { connect } from '../../../support/clients/connect.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
+import { connect as connectNode } from '../../../support/clients/node-client.ts'
+import { reportOf } from '../../../support/clients/report.ts'
+import { TOKEN_SECRET } from '../../../support/clients/tokens.ts'
+import { closeErrorOf, newUser } from '../../../support/clients/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge

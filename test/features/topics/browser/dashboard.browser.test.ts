@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { seriousFindings } from '../../../dashboard/axe.ts'
 import { startEdgeWithDashboard } from '../../../dashboard/edge-with-dashboard.ts'
 import { OperatorPage } from '../../../dashboard/network-page.ts'
-import { TestBrowser } from '../../../support/browser.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
 import { subscribe } from '../subscribers.ts'
 
 it('lists a topic with its size, rate and topology, and renders its name as plain text', async () => {

@@ -2,8 +2,8 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { onPlainHttp, TestBrowser } from '../../../support/browser.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { onPlainHttp, TestBrowser } from '../../../support/pages/browser.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { subscribeIn } from './pages.ts'
 
 let edge: LocalEdge

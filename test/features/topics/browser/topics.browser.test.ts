@@ -1,8 +1,8 @@
 // Tests topics in Chromium, with direct links between the subscribers.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { TestBrowser } from '../../../support/browser.ts'
-import { LocalEdge } from '../../../support/local-edge.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
+import { LocalEdge } from '../../../support/servers/local-edge.ts'
 import { converse, hasNeighbours, subscribeIn } from './pages.ts'
 
 let edge: LocalEdge

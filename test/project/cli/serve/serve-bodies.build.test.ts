@@ -6,9 +6,9 @@ import { type ClientRequest, request } from 'node:http'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { ExampleApp } from '../../../examples/example-app.ts'
-import { openRoom } from '../../../support/clients.ts'
+import { openRoom } from '../../../support/clients/clients.ts'
 import { needs } from '../../../support/requirements.ts'
-import { ServedEdge } from '../../../support/served-edge.ts'
+import { ServedEdge } from '../../../support/servers/served-edge.ts'
 
 const MIB = 2 ** 20
 const ATTACKER = '203.0.113.1'

@@ -12,7 +12,7 @@ import type { ReadableStream } from 'node:stream/web'
 import { expect, it, onTestFinished } from 'vitest'
 import type { TourState } from '../../../../dashboard/tour/state.ts'
 import { root } from '../../../../scripts/paths.ts'
-import { freePort } from '../../../support/local-edge.ts'
+import { freePort } from '../../../support/servers/local-edge.ts'
 
 const TOUR_MS_MAX = 600_000
 const options = { timeout: TOUR_MS_MAX + 60_000 }

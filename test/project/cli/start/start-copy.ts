@@ -8,7 +8,7 @@ import { basename, join } from 'node:path'
 import { onTestFinished } from 'vitest'
 import { installFolder } from '../../../../scripts/install-folder.ts'
 import { root } from '../../../../scripts/paths.ts'
-import { freePort } from '../../../support/local-edge.ts'
+import { freePort } from '../../../support/servers/local-edge.ts'
 
 const NOT_COPIED = ['.git', '.wrangler', 'dist', 'node_modules']
 

@@ -3,7 +3,7 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { expectAccessible } from '../../../examples/accessibility.ts'
-import { TestBrowser } from '../../../support/browser.ts'
+import { TestBrowser } from '../../../support/pages/browser.ts'
 import { startCopy } from './start-copy.ts'
 
 /** A first visit waits for an installation and a build. */

@@ -6,7 +6,7 @@ import { bootstrapRoute } from '../../../../workers/bootstrap/bootstrap.ts'
 import { roomRoutes } from '../../../../workers/rooms/rooms.ts'
 import { checkRoute } from '../../../../workers/routing/validation.ts'
 import { settings } from '../../../../workers/core/settings.ts'
-import { bareWorker } from '../bare-worker.ts'
+import { bareWorker } from '../platform/bare-worker.ts'
 
 export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }
 export const worker = bareWorker({ routes, settings, checkRoute })

@@ -48,4 +48,4 @@ export {
   signOutEverywhere,
   verifyUser,
 } from '../../../../client/users.ts'
-export { connect, createTestClient } from '../../../support/connect.ts'
+export { connect, createTestClient } from '../../../support/clients/connect.ts'

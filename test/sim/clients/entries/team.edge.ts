@@ -4,7 +4,7 @@
 import { withCore } from '../../../../workers/routing/core-feature.ts'
 import * as features from '../../../../workers/features.ts'
 import worker, * as classes from '../../../../workers/index.ts'
-import { allowLimitOverrides } from '../../../support/limit-overrides.ts'
+import { allowLimitOverrides } from '../../../support/servers/limit-overrides.ts'
 
 allowLimitOverrides()
 
